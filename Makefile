@@ -291,7 +291,7 @@ wheel: $(VENV)/.stamp ## build the sdist, and the wheel from it, and check their
 image: ## build the container image with buildah, and check it; OFFLINE=1 needs no registry
 	.ci/image
 
-api: $(VENV)/.stamp ## update the list of public names, the type stubs, and generated parts of the docs
+api: $(VENV)/.stamp ## update the list of public names, the stubs of blocking classes, and generated parts of the docs
 	$(BIN)/python -m tests.house.test_public_api
 
 proto: $(VENV)/.stamp ## generate the etcd gateway's messages from the .proto files

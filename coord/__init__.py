@@ -12,14 +12,10 @@ This package is the public API of the blocking client. `coord.aio` has the async
 import importlib
 from typing import TYPE_CHECKING
 
-from coord.lazy_names import public_dir
-from coord.plugins import register as _register
+from coord.public_names import public_dir
 from coord.version import VERSION as _VERSION
 
 __version__ = _VERSION
-
-_register("locks", "coord.recipes.block_lock")
-_register("django transactions", "coord.django.other_apps")
 
 try:
     importlib.import_module("coord.transport")  # has no code; in a checkout, it is behind a link

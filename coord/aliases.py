@@ -17,7 +17,7 @@ import math
 import re
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
-from typing import Any, TypeAlias, TypeVar, cast, overload
+from typing import Any, cast, overload
 
 import msgspec
 import msgspec.inspect
@@ -25,13 +25,12 @@ import msgspec.inspect
 from coord.durations import parse_ms
 from coord.errors import Misuse
 
-Duration: TypeAlias = timedelta | float | str
+Duration = timedelta | float | str
 """A `timedelta`, a number of seconds, or a string with units, such as "90s", "1h30m" or "2d"."""
 
 ALIAS: Any = ...
 """The default of a field that declares an alias to type checkers."""
 
-F = TypeVar("F", bound=Callable[..., Any])
 
 _WITH_UNIT = (timedelta, str)
 _IRREGULAR = {
@@ -126,7 +125,7 @@ def _refuse_bare_number(called: str, keyword: str, value: object) -> None:
         )
 
 
-def refuses_bare_ms(keyword: str) -> Callable[[F], F]:
+def refuses_bare_ms[F: Callable[..., Any]](keyword: str) -> Callable[[F], F]:
     """Let a function take the duration `keyword` by position only if it has a unit.
 
     The duration is the last positional parameter, or else the first keyword-only one.

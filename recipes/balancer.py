@@ -11,14 +11,13 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager
 from enum import Enum
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from coord.aliases import Duration, to_seconds
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.recipes.parts.call_failures import Failure, failure_of
 from coord.recipes.registry import Instance
 
-T = TypeVar("T")
 PAUSE_S = 5.0
 
 
@@ -108,7 +107,7 @@ class Balancer:
         with self._calling(self._instances.living, []) as chosen:
             yield chosen
 
-    def call(
+    def call[T](
         self, request: Callable[[Instance], T], *, idempotent: bool = False, max_attempts: int = 3
     ) -> T:
         """Return `request(instance)`; if no connection was made, try another instance.
@@ -140,7 +139,7 @@ class Balancer:
                 raise Misuse(detail)
             return result
 
-    async def call_async(
+    async def call_async[T](
         self,
         request: Callable[[Instance], Awaitable[T]],
         *,

@@ -85,7 +85,7 @@ class DoubleBarrier:
         self._holds = Holds(client)
 
     @refuses_bare_ms("timeout")
-    async def enter(self, session: KeptLease, *, timeout: Duration | None = None) -> "Inside":
+    async def enter(self, session: KeptLease, *, timeout: Duration | None = None) -> Inside:
         """Enter the barrier, and wait until all participants have entered.
 
         If the call is cancelled, this participant has not entered.
@@ -101,7 +101,7 @@ class DoubleBarrier:
         check_timeout(timeout_ms)
         return await within(timeout_ms, self._enter(session))
 
-    async def _enter(self, session: KeptLease) -> "Inside":
+    async def _enter(self, session: KeptLease) -> Inside:
         key = self._inside + lease_name(session.lease)
         rounds: list[_Round] = []
 
@@ -121,7 +121,7 @@ class DoubleBarrier:
             last = rounds[-1].last
             return Inside(self._client, hold, since, self._inside, self._together, last)
 
-    async def _gather(self, session: KeptLease, place: Place) -> "_Round":
+    async def _gather(self, session: KeptLease, place: Place) -> _Round:
         """Wait until all are inside. Decided from the keys alone, so that all agree."""
         async with Mirror(self._client, self._folder) as mirror:
             ahead = _places(mirror, self._inside, place.token - 1)

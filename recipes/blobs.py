@@ -24,6 +24,7 @@ from coord.errors import Misuse
 from coord.protocol.limits import MIB
 from coord.recipes.errors import StorageMisconfigured, StorageUnavailable, Undecodable
 from coord.recipes.object_store import ObjectStore, error_text, hide_credentials
+lazy from coord.process.atomic_files import replacing
 
 CHUNK_BYTES = 4 * MIB
 _MARKER_FILE = "coord-values"
@@ -286,8 +287,6 @@ class _Folder:
         folder = self._path.stat()
         # Shifted left, the write bits of group and others become their read bits.
         writers = folder.st_mode & 0o022
-        from coord.process.atomic_files import replacing  # few programs write blobs
-
         with replacing(self._path / name, self._file_mode or 0o600 | writers << 1) as file:
             # A private file of root's would lock out the service that the folder belongs to.
             if folder.st_uid and sys.platform != "win32" and os.geteuid() == 0:

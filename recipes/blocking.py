@@ -5,7 +5,7 @@ an event loop use `coord.recipes` directly. Type checkers and editors read `bloc
 `make api` generates.
 """
 
-from coord.lazy_names import public_dir
+from coord.public_names import public_dir
 from coord.recipes.balancer import Balancer as Balancer
 from coord.recipes.blocking_proxy import BlockingProxy as BlockingProxy
 from coord.recipes.blocking_proxy import face as face

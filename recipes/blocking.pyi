@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from datetime import timedelta
 from os import PathLike
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from coord.aliases import Duration
 from coord.client.blocking import Client, Session
@@ -36,8 +36,6 @@ from coord.recipes.progress import Progress
 from coord.recipes.queue import Claimed, Counts, QueueSettings
 from coord.recipes.registry import Instance
 from coord.recipes.stm import Isolation
-
-_T = TypeVar("_T")
 
 class AtomicValue:
     """One key that is replaced only if it has not changed since it was read."""
@@ -166,7 +164,7 @@ class Config(View):
     @property
     def problems(self) -> dict[str, str]:
         """For each setting whose newest value is invalid, the reason."""
-    def setting(self, name: str, kind: type[_T], default: _T) -> Setting[_T]:
+    def setting[T](self, name: str, kind: type[T], default: T) -> Setting[T]:
         """Declare a setting."""
     def on_change(
         self, name: str, handler: Callable[[Change], object], *, prefix: bool = ...
@@ -736,12 +734,12 @@ class View:
     def __exit__(self, *error: object) -> None: ...
 
 def face(recipe: type) -> Callable[..., BlockingProxy]: ...
-def transact(
+def transact[T](
     client: Client,
-    work: Callable[[Transaction], _T],
+    work: Callable[[Transaction], T],
     isolation: Isolation = ...,
     *,
     max_attempts: int | None = ...,
-) -> _T: ...
+) -> T: ...
 
 RECIPES: dict[str, str]

@@ -29,7 +29,7 @@ from coord.recipes.parts.threads import calling_thread
 from coord.recipes.view import View
 
 
-def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], type["BlockingProxy"]]:
+def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], type[BlockingProxy]]:
     """Return a module's `__getattr__` that provides the faces of a package's classes.
 
     Args:
@@ -47,7 +47,7 @@ def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], type["Block
 
 
 @functools.cache
-def face(recipe: Callable[..., object]) -> type["BlockingProxy"]:
+def face(recipe: Callable[..., object]) -> type[BlockingProxy]:
     """Return the blocking version of a recipe class.
 
     Its first argument is a blocking client or another blocking recipe.
@@ -72,9 +72,7 @@ def face(recipe: Callable[..., object]) -> type["BlockingProxy"]:
     return type(recipe.__name__, bases or (BlockingProxy,), members)
 
 
-def wrap(
-    portal: Portal, target: object, kind: type["BlockingProxy"] | None = None
-) -> "BlockingProxy":
+def wrap(portal: Portal, target: object, kind: type[BlockingProxy] | None = None) -> BlockingProxy:
     """Return the face of an existing object; `kind` replaces its blocking class."""
     recipe: type = type(target)
     proxy = object.__new__(kind or face(recipe))
@@ -84,7 +82,7 @@ def wrap(
 
 def transact[T](
     client: Client,
-    work: Callable[["BlockingProxy"], T],
+    work: Callable[[BlockingProxy], T],
     isolation: stm.Isolation = stm.Isolation.SERIALIZABLE_SNAPSHOT,
     *,
     max_attempts: int | None = None,
@@ -132,7 +130,7 @@ class BlockingProxy:
             return functools.partial(_call, self._portal, self._target, name)
         return _read(name, self)
 
-    def __enter__(self) -> "BlockingProxy":
+    def __enter__(self) -> BlockingProxy:
         entered = self._portal.run(self._target.__aenter__())
         return self if entered is self._target else wrap(self._portal, entered)
 

@@ -14,7 +14,7 @@ from contextlib import suppress
 from os import PathLike
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Generic, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from attrs import frozen
 
@@ -33,7 +33,6 @@ from coord.recipes.parts.setting_values import parse as parse
 from coord.recipes.parts.setting_values import to_bytes
 from coord.recipes.view import View
 
-T = TypeVar("T")
 EARLIER_VALUES_MAX = 20  # how far back the history is searched for a valid value
 _REPORT_RETRY_S = 5.0
 
@@ -49,7 +48,7 @@ class Change:
     revision: int
 
 
-class Setting(Generic[T]):
+class Setting[T]:
     """One declared setting, created by `Config.setting`."""
 
     def __init__(self, name: str, kind: Any, default: T) -> None:
@@ -151,7 +150,7 @@ class Config(View):
         self._notice_fork()
         return {setting.name: setting.problem for setting in self._declared if setting.problem}
 
-    def setting(self, name: str, kind: type[T], default: T) -> Setting[T]:
+    def setting[T](self, name: str, kind: type[T], default: T) -> Setting[T]:
         """Declare a setting.
 
         Args:
@@ -293,7 +292,7 @@ class Config(View):
 
     @property
     def _declared(self) -> list[Setting[Any]]:
-        return [setting for settings in self._settings.values() for setting in settings]
+        return [*settings for settings in self._settings.values()]
 
     def _reset(self) -> None:
         for setting in self._declared:

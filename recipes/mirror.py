@@ -23,6 +23,7 @@ from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.protocol.requests import Range
 from coord.recipes.parts.interfaces import Following, KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.paging import ask
+lazy from coord.client.client import Client
 
 PAGE_KEYS = 1000
 FIRST_READ_S = 2.0  # how long whatever can begin without the cluster waits for it
@@ -35,8 +36,6 @@ class Mirror:
     """
 
     def __init__(self, client: KeyStore, key: Text, *, prefix: bool = True) -> None:
-        from coord.client.client import Client  # programs that never connect do without it
-
         self._client = client
         self._key = ops.key_bytes(key)
         self._prefix = prefix

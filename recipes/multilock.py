@@ -7,8 +7,6 @@ free, and keeps the locks that it has already acquired. Not for: many locks for 
 keys; a transaction or `transact` holds nothing while it waits.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from types import TracebackType

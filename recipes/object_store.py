@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from typing import Any, BinaryIO
 
+lazy import fsspec.core
+
 from coord.errors import Misuse
 
 _DELETES_MAX = 1_000  # in one request to S3
@@ -45,8 +47,6 @@ class ObjectStore:
             raise Misuse(hide_credentials(detail, url)) from None
 
     def _open_file_system(self) -> None:
-        import fsspec.core
-
         self._opened, self._root = fsspec.core.url_to_fs(self._url, **self._options)
         self._is_s3 = hasattr(self._opened, "call_s3")
         self._pid = os.getpid()
@@ -127,7 +127,7 @@ class ObjectStore:
             return
         bucket = self._file_system.split_path(self._root)[0]
         pages = self._list_pages("list_multipart_uploads", start, ["KeyMarker", "UploadIdMarker"])
-        for upload in (upload for page in pages for upload in page.get("Uploads", ())):
+        for upload in (*page.get("Uploads", ()) for page in pages):
             if is_unwanted(upload["Key"].rpartition("/")[2]):
                 with suppress(FileNotFoundError):  # another process was faster
                     upload_id = {"Key": upload["Key"], "UploadId": upload["UploadId"]}

@@ -88,7 +88,7 @@ class Registry:
                 listed[name.decode(errors="replace")] = instances
         return listed
 
-    def follow(self, service: str) -> "Instances":
+    def follow(self, service: str) -> Instances:
         """Create a live list of a service's instances, for `async with`."""
         return Instances(self._client, self._service(service))
 

@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from types import TracebackType
-from typing import TYPE_CHECKING, Self
+from typing import Self
 from weakref import WeakSet
 
 from coord.client import ops
@@ -36,9 +36,7 @@ from coord.recipes.parts.background_loop import BackgroundLoop
 from coord.recipes.parts.handlers import Handlers
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.threads import is_computing
-
-if TYPE_CHECKING:
-    from coord.client.concurrency.portal import Portal
+lazy from coord.client.concurrency.portal import Portal
 
 STALE_S = 5.0  # members send news every second, and an election takes about two
 _FORKED = "an asyncio view is not updated in a forked process; open a new one there"
@@ -306,7 +304,7 @@ class View:
         else:
             portal.run(self._first_use())
 
-    def _find_portal(self) -> "Portal | None":
+    def _find_portal(self) -> Portal | None:
         """Return the thread of a blocking client that is still open."""
         find = getattr(self._store, "_find_portal", None)
         portal: Portal | None = None if find is None else find()

@@ -1,17 +1,17 @@
 """Opens the transport that COORD_TRANSPORT chooses: coord's own ZMTP code, or libzmq."""
 
 import os
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from coord.transport.base import OnRefused, TransportError, ignore_refusal
 from coord.transport.settings import LinkSettings
 from coord.transport.traffic import OnRoundTrip, ignore_round_trip
+lazy from coord.transport import zeromq_node, zmtp
+lazy from coord.transport.node_transport import NodeTransport
+lazy from coord.transport.zeromq_channel import ZmqDialer
+lazy from coord.transport.zmtp_channel import ZmtpDialer, is_possible
 
 # Each function imports what it has chosen, so that no process loads more than it uses.
-if TYPE_CHECKING:
-    from coord.transport.node_transport import NodeTransport
-    from coord.transport.zeromq_channel import ZmqDialer
-    from coord.transport.zmtp_channel import ZmtpDialer
 
 VARIABLE = "COORD_TRANSPORT"
 
@@ -22,8 +22,6 @@ def chosen_transport() -> Literal["native", "libzmq"]:
     Raises:
         TransportError: the environment variable names no transport that this system can run.
     """
-    from coord.transport.zmtp_channel import is_possible
-
     written = os.environ.get(VARIABLE, "")
     name = written.strip().lower()
     if name not in ("", "native", "libzmq"):
@@ -35,18 +33,14 @@ def chosen_transport() -> Literal["native", "libzmq"]:
     return "native" if name != "libzmq" and is_possible() else "libzmq"
 
 
-def open_dialer(settings: LinkSettings) -> "ZmtpDialer | ZmqDialer":
+def open_dialer(settings: LinkSettings) -> ZmtpDialer | ZmqDialer:
     """Return the transport of a client.
 
     Raises:
         TransportError: see `chosen_transport`.
     """
     if chosen_transport() == "libzmq":
-        from coord.transport.zeromq_channel import ZmqDialer
-
         return ZmqDialer(settings)
-    from coord.transport.zmtp_channel import ZmtpDialer
-
     return ZmtpDialer(settings)
 
 
@@ -58,16 +52,14 @@ def open_node_transport(
     client_settings: LinkSettings | None = None,
     on_refused: OnRefused = ignore_refusal,
     on_round_trip: OnRoundTrip = ignore_round_trip,
-) -> "NodeTransport":
+) -> NodeTransport:
     """Listen for peers and for clients; see `coord.transport.zmtp.open_node_transport`.
 
     Raises:
         TransportError: also if the chosen transport is invalid or cannot provide the settings.
     """
-    if chosen_transport() == "libzmq":
-        from coord.transport.zeromq_node import open_node_transport as open_chosen
-    else:
-        from coord.transport.zmtp import open_node_transport as open_chosen
+    is_libzmq = chosen_transport() == "libzmq"
+    open_chosen = zeromq_node.open_node_transport if is_libzmq else zmtp.open_node_transport
     return open_chosen(
         listen_peer,
         listen_client,

@@ -12,7 +12,7 @@ _EVENTS_MAX = 1024  # per call; the others are reported by the next one
 
 if sys.platform != "linux" and sys.platform != "win32":
     _FILTERS = {READABLE: select.KQ_FILTER_READ, WRITABLE: select.KQ_FILTER_WRITE}
-    _living: "weakref.WeakSet[Kqueue]" = weakref.WeakSet()
+    _living: weakref.WeakSet[Kqueue] = weakref.WeakSet()
 
     class Kqueue:
         """One descriptor that is readable while any of the registered ones is ready.

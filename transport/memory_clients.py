@@ -52,9 +52,9 @@ class _Connection:
 
     def __init__(
         self,
-        field: "ClientNetwork",
-        channel: "MemoryChannel",
-        listener: "MemoryListener",
+        field: ClientNetwork,
+        channel: MemoryChannel,
+        listener: MemoryListener,
         route: bytes,
     ) -> None:
         self.field = field
@@ -119,7 +119,7 @@ class ClientNetwork:
         self._bound: dict[str, MemoryListener] = {}
         self._routes_made = 0
 
-    def bind(self, address: str, listener: "MemoryListener") -> None:
+    def bind(self, address: str, listener: MemoryListener) -> None:
         """Assign an address.
 
         Raises:
@@ -129,7 +129,7 @@ class ClientNetwork:
             raise TransportError(f"cannot listen on {address!r}: already in use")
         self._bound[address] = listener
 
-    def release(self, listener: "MemoryListener") -> None:
+    def release(self, listener: MemoryListener) -> None:
         """Release an address and break its connections."""
         self._bound.pop(listener.address, None)
         for connection in [
@@ -137,7 +137,7 @@ class ClientNetwork:
         ]:
             connection.end()
 
-    def join(self, channel: "MemoryChannel") -> _Connection | None:
+    def join(self, channel: MemoryChannel) -> _Connection | None:
         """Connect if there is a listener and both directions are open."""
         listener = self._bound.get(channel.address)
         if listener is None:

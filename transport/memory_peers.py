@@ -24,7 +24,7 @@ class PeerMesh:
         self._last_host: dict[str, str] = {}  # by address
         self._closed: dict[tuple[str, str], tuple[float, bool]] = {}  # see `close_link`
 
-    def bind(self, address: str, peers: "MemoryPeers") -> None:
+    def bind(self, address: str, peers: MemoryPeers) -> None:
         """Assign an address.
 
         Raises:
@@ -67,7 +67,7 @@ class PeerMesh:
         has_lost_incoming = any(self._is_closed(source, host) for source in senders)
         return PeerState.GONE if refuses and has_lost_incoming else PeerState.DOWN
 
-    def transmit(self, sender: "MemoryPeers", address: str, payload: bytes) -> bool:
+    def transmit(self, sender: MemoryPeers, address: str, payload: bytes) -> bool:
         """Send one message, or lose it at the configured rate.
 
         Returns:
@@ -94,7 +94,7 @@ class PeerMesh:
             )
         return True
 
-    def _arrive(self, sender: "MemoryPeers", address: str, payload: bytes) -> None:
+    def _arrive(self, sender: MemoryPeers, address: str, payload: bytes) -> None:
         sender.count_arrived(address)
         receiver = self._bound.get(address)  # may be another process by now, or none
         if receiver is None or self._is_closed(sender.host, receiver.host):

@@ -1,7 +1,7 @@
 """Limits the memory of the messages that wait to be sent, over all connections of a port."""
 
 import sys
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 LARGE_BYTES = 16 * 1024  # smaller messages, such as renewals and refusals, are always queued
 STALLED = "it is not reading its responses, and other connections need the memory"
@@ -27,10 +27,7 @@ class Sending(Protocol):
         ...
 
 
-Connection = TypeVar("Connection", bound=Sending)
-
-
-class SendBuffers(Generic[Connection]):
+class SendBuffers[Connection: Sending]:
     """The connections on which large messages may be waiting."""
 
     def __init__(self) -> None:

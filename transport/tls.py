@@ -10,13 +10,13 @@ import contextlib
 import socket as network
 import ssl
 from collections.abc import Callable, Iterable
-from typing import TypeAlias, cast
+from typing import cast
 
 from coord.transport.tls_errors import StreamFault, fault_of
 from coord.transport.tls_identity import common_name, is_for_members, is_for_pages
 from coord.transport.zmtp_wire import GREETING, refusal
 
-Buffer: TypeAlias = bytes | memoryview
+type Buffer = bytes | memoryview
 Interest = Callable[[int, bool], None]
 """Called with (descriptor, whether to wait until it is writable)."""
 

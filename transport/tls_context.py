@@ -6,6 +6,8 @@ import ssl
 import stat
 from collections.abc import Callable
 
+lazy from cryptography import x509
+
 from coord.transport.base import TransportError
 from coord.transport.secret_paths import HIDDEN_PATH, is_evidently_path
 from coord.transport.settings import TlsFiles
@@ -203,8 +205,6 @@ def _is_any_withdrawn(before: frozenset[bytes], now: frozenset[bytes]) -> bool:
     """Whether the key of an authority is no longer trusted; a renewed one keeps its key."""
     if before <= now:
         return False
-    from cryptography import x509  # slow to import, and seldom needed
-
     try:
         keys = [x509.load_pem_x509_certificate(pem).public_key() for pem in now]
         return any(x509.load_pem_x509_certificate(pem).public_key() not in keys for pem in before)

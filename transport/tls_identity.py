@@ -3,6 +3,8 @@
 import importlib
 from typing import Any
 
+lazy from cryptography import x509
+
 SERVER_TITLE = "server"
 """The title in the subject of a certificate for a page or a gateway.
 
@@ -33,8 +35,6 @@ def prepare() -> None:
 
 def is_for_members(certificate: bytes) -> bool:
     """Whether a certificate (DER) is a member's: one that both serves and connects."""
-    from cryptography import x509  # see prepare()
-
     try:
         extensions = x509.load_der_x509_certificate(certificate).extensions
         usages = extensions.get_extension_for_class(x509.ExtendedKeyUsage).value

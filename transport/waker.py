@@ -90,7 +90,7 @@ class Waker:
             descriptors.ring()
 
 
-_all_wakers: "weakref.WeakSet[Waker]" = weakref.WeakSet()
+_all_wakers: weakref.WeakSet[Waker] = weakref.WeakSet()
 
 
 def _close_inherited() -> None:

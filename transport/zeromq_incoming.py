@@ -71,7 +71,7 @@ class ZmqEngine:
             self._context.term()
             raise TransportError(f"cannot start libzmq: {error}") from error
 
-    def open(self, stream: network.socket, traffic: Traffic, reader: Reader) -> "ZmqIncoming":
+    def open(self, stream: network.socket, traffic: Traffic, reader: Reader) -> ZmqIncoming:
         """See Engine."""
         settings = self._settings
         with ExitStack() as opened:

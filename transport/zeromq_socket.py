@@ -4,7 +4,6 @@ import math
 import socket as network
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TypeAlias
 
 import zmq
 
@@ -13,8 +12,8 @@ from coord.transport.framing import HEADER_BYTES
 from coord.transport.settings import LinkSettings
 from coord.transport.unpatched import unpatched
 
-Socket: TypeAlias = "zmq.Socket[bytes]"
-Context: TypeAlias = "zmq.Context[Socket]"
+type Socket = zmq.Socket[bytes]
+type Context = zmq.Context[Socket]
 
 NOBLOCK = int(zmq.NOBLOCK)
 RCVMORE = int(zmq.RCVMORE)

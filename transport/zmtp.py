@@ -65,8 +65,8 @@ def raise_file_limit() -> int:
         The current limit; 0 if the system has none.
     """
     try:
-        import resource  # not everywhere
-    except ImportError:
+        import resource  # noqa: PLC0415
+    except ImportError:  # not on every system
         return 0
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
 

@@ -11,6 +11,8 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import islice
+lazy import fcntl  # not on every system
+lazy import termios
 
 from coord.transport.settings import LinkSettings
 from coord.transport.tcp_counts import TcpCounts, tcp_counts
@@ -282,9 +284,6 @@ def _on_its_way(stream: network.socket | TlsStream) -> int:
         if sys.platform == "darwin":
             kept = stream.getsockopt(network.SOL_SOCKET, _SO_NWRITE, _INT.size)
         else:
-            import fcntl  # not on every system
-            import termios
-
             kept = fcntl.ioctl(stream, termios.TIOCOUTQ, bytes(_INT.size))
     except ImportError, OSError:
         return 0

@@ -8,7 +8,6 @@ connection before it is read. This module uses no sockets and no clock.
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from coord.transport.base import TransportError
 
@@ -66,7 +65,7 @@ class SkippedMessage:
     parts: int
 
 
-Event: TypeAlias = bytes | Ready | Ping | SkippedMessage
+type Event = bytes | Ready | Ping | SkippedMessage
 """The results of feed(); bytes are a single-part message."""
 
 

@@ -10,7 +10,7 @@ blocking calls log a warning if they block the loop for more than a second. In a
 blocking methods are allowed.
 """
 
-from coord.lazy_names import public_dir
+from coord.public_names import public_dir
 from coord.recipes.blocking_proxy import BlockingProxy as BlockingProxy
 from coord.recipes.blocking_proxy import faces
 

@@ -76,7 +76,7 @@ class RunJob(msgspec.Struct, frozen=True, array_like=True, tag=2):
     attempt: int
     value: bytes
     position: str = ""
-    members: "tuple[RunJob, ...]" = ()
+    members: tuple[RunJob, ...] = ()
     claim_token: int = 0
     rules: SpaceRules | None = None
 

@@ -119,7 +119,7 @@ def _run(ctx: Context, words: Sequence[str]) -> str:
     return last_line[0].strip()
 
 
-def _wait_for_exit(process: "subprocess.Popen[bytes]", wait_s: float) -> bool:
+def _wait_for_exit(process: subprocess.Popen[bytes], wait_s: float) -> bool:
     """Wait up to `wait_s` for a process to exit; return whether it has exited."""
     with suppress(subprocess.TimeoutExpired):
         process.wait(wait_s)

@@ -250,7 +250,7 @@ def unrunnable_text(name: str, why: str) -> str:
 async def wanted_in(client: KeyStore, places: Places, queue: str) -> list[Wanted]:
     """Return the requirements announced for jobs that workers have left in `queue`."""
     pages = Pages(client, places.queue(queue).wanted, limit=KINDS_MAX, most=16 * KINDS_MAX)
-    announced = [kv async for page in pages for kv in page.kvs]
+    announced = [*page.kvs async for page in pages]
     return [wanted for kv in announced if (wanted := decode_wanted(kv.value)) is not None]
 
 

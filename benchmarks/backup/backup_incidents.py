@@ -86,7 +86,7 @@ class Folder:
 class Member:
     """A cluster of one, and the calls of a client that a backup makes."""
 
-    def __init__(self, incident: "Incident", folder: Folder) -> None:
+    def __init__(self, incident: Incident, folder: Folder) -> None:
         self._incident, self._first = incident, folder
         self.cluster = folder.cluster
         storage = InstantStorage()

@@ -40,7 +40,7 @@ class Stalls:
         self.reads = 0
         self._task: asyncio.Task[None] | None = None
 
-    async def __aenter__(self) -> "Stalls":
+    async def __aenter__(self) -> Stalls:
         self._task = asyncio.create_task(self._read_on())
         return self
 

@@ -66,7 +66,7 @@ class Producer:
             process.join()
         return [time_ms for time_ms in times_ms if time_ms is not None]
 
-    def _in_fork(self, start: Barrier, results: "SimpleQueue[float | None]") -> None:
+    def _in_fork(self, start: Barrier, results: SimpleQueue[float | None]) -> None:
         time_ms = None
         try:
             start.wait()

@@ -49,7 +49,7 @@ async def push(endpoints: str, page: Page, address: str, clients: int, edits: in
     key = SchedulePlaces(Places()).spec("report")
     heard_ms: list[float] = []
 
-    async def listen(ready: asyncio.Barrier, heard: "asyncio.Queue[float]") -> None:
+    async def listen(ready: asyncio.Barrier, heard: asyncio.Queue[float]) -> None:
         async with aio.connect(endpoints) as client, client.watch(key) as watch:
             await ready.wait()
             async for batch in watch:

@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from datetime import UTC, date, datetime, time, timedelta
 from itertools import groupby
 from random import Random
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import click
 
@@ -59,7 +59,7 @@ SCHEDULES = {  # the rule, the period, and the first run whose period starts in 
     "seven-day": ("0 5 * * *", "previous 7 days", date(2026, 1, 8)),
 }
 
-Result: TypeAlias = tuple[str, tuple[date, ...]]
+type Result = tuple[str, tuple[date, ...]]
 """The name of a schedule, and the dates that one of its runs covers."""
 
 

@@ -112,7 +112,7 @@ class Kubelet(threading.Thread):
             with path.open("r+") as file:  # in place, so that it is never empty
                 file.write("".join(["127.0.0.1 localhost\n", *lines]).ljust(4096))
 
-    def living(self, start: str = "") -> list["Pod"]:
+    def living(self, start: str = "") -> list[Pod]:
         """Return the pods that have not ended, and whose names begin like this."""
         pods = list(self.pods.values())
         return [pod for pod in pods if pod.is_alive() and pod.pod_name.startswith(start)]

@@ -66,7 +66,7 @@ class CountedClient:
         self.requests += 1
         return await self._client.give_back(key, create_revision)
 
-    def watch(self, key: Text, **options: Any) -> "CountedWatch":
+    def watch(self, key: Text, **options: Any) -> CountedWatch:
         """See Client.watch."""
         self.watches += 1
         return CountedWatch(self, self._client.watch(key, **options))

@@ -44,7 +44,7 @@ class Disturbance:
     first_ms: float
     """From before the event until the first of those who waited went on."""
 
-    def costs_more_than(self, other: "Disturbance") -> bool:
+    def costs_more_than(self, other: Disturbance) -> bool:
         """Whether it disturbed more than `other` did."""
         return (
             self.wake_ups > other.wake_ups + SLACK

@@ -66,8 +66,8 @@ class RoleRecipe(msgspec.Struct, frozen=True, omit_defaults=True):
     def options(self) -> str:
         """It as the options of `coord role add`."""
         words = ["--like", self.kind, "--space", self.space.decode(errors="backslashreplace")]
-        words += [word for queue in self.queues for word in ("--queue", queue)]
-        words += [word for name in self.schedules for word in ("--schedule", name)]
+        words += [*("--queue", queue) for queue in self.queues]
+        words += [*("--schedule", name) for name in self.schedules]
         if self.kind == "enqueuer" and self.queues:
             words.append("--isolated" if self.isolated else "--no-isolated")
         return shlex.join(words)
@@ -85,13 +85,13 @@ class Role(msgspec.Struct, frozen=True, array_like=True):
     recipe: RoleRecipe | None = None
 
     @classmethod
-    def of(cls, permissions: Iterable[Permission], recipe: RoleRecipe | None = None) -> "Role":
+    def of(cls, permissions: Iterable[Permission], recipe: RoleRecipe | None = None) -> Role:
         """Return the role with these permissions."""
         given = sorted(permissions, key=lambda permission: permission.place)
         plain = tuple(permission for permission in given if not permission.pattern)
         return cls(plain, tuple(permission for permission in given if permission.pattern), recipe)
 
-    def edited(self, place: tuple[bytes, bytes, bytes], *given: Permission) -> "Role":
+    def edited(self, place: tuple[bytes, bytes, bytes], *given: Permission) -> Role:
         """Return it with other permissions for one place, and with that noted in its recipe."""
         permissions = (
             *(permission for permission in self.granted if permission.place != place),

@@ -103,7 +103,7 @@ def rights_of(names: Iterable[str], known: dict[str, Role]) -> Rights:
     """Return the combined rights of roles; roles that do not exist grant nothing."""
     names = list(names)
     roles = [known[name] for name in names if name in known]
-    permissions = [permission for role in roles for permission in role.granted]
+    permissions = [*role.granted for role in roles]
     return Rights(permissions, is_root=ROOT in names)
 
 

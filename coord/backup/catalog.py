@@ -62,7 +62,7 @@ class ObjectName:
             f"{self.unix_ms}-{self.revision}-{self.size_bytes}.{self.kind}"
         )
 
-    def part(self, offset: int) -> "ObjectName":
+    def part(self, offset: int) -> ObjectName:
         """Return the name of the part of this snapshot that begins at `offset`."""
         return attrs.evolve(self, size_bytes=offset, kind=Kind.PART)
 
@@ -71,7 +71,7 @@ class ObjectName:
         """A sort key: how far the object extends, by index, then time, then revision."""
         return self.last, self.unix_ms, self.revision
 
-    def covers(self, log: "ObjectName") -> bool:
+    def covers(self, log: ObjectName) -> bool:
         """Whether this is a different log that has all entries of `log`, and ends no earlier."""
         is_alike = (self.cluster, self.kind) == (log.cluster, Kind.LOG) and self != log
         return is_alike and self.first <= log.first and self.reach >= log.reach
@@ -167,7 +167,7 @@ def spans_of(names: Collection[ObjectName]) -> list[Span]:
     for name in sorted(names, key=_order):
         if name.kind is Kind.LOG or name in whole:
             by_cluster[name.cluster].append(name)
-    spans = [span for own in by_cluster.values() for span in _spans_of_cluster(own)]
+    spans = [*_spans_of_cluster(own) for own in by_cluster.values()]
     spans.sort(key=lambda span: span.end.unix_ms)
     return spans
 

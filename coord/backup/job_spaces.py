@@ -75,7 +75,7 @@ def pending_work(snapshot: Iterable[bytes], prefix: bytes) -> tuple[Counter[str]
 
 def _current_keys(snapshot: Iterable[bytes]) -> Iterator[KeyValue]:
     reader = BlockReader()
-    for block in (block for piece in snapshot for block in reader.feed(piece)):
+    for block in (*reader.feed(piece) for piece in snapshot):
         if isinstance(block, UndoRows):  # the history follows the current keys
             return
         yield from block.rows if isinstance(block, KeyRows) else ()

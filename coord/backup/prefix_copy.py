@@ -230,7 +230,7 @@ def _saved_keys(
     reader = BlockReader()
     origins: dict[bytes, bytes] = {}
     saved: _Saved = {}
-    for block in (block for piece in snapshot for block in reader.feed(piece)):
+    for block in (*reader.feed(piece) for piece in snapshot):
         if isinstance(block, UndoRows):
             break
         if isinstance(block, OriginRows):

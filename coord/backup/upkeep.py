@@ -70,7 +70,7 @@ class MaintenancePass:
 
     def _merge(self, listing: Listing, now_ms: int, until_s: float) -> None:
         # The oldest first: if deletes are forbidden, each pass then stops at the same copy.
-        runs = [run for span in listing.spans for run in mergeable(span, now_ms - _SETTLED_MS)]
+        runs = [*mergeable(span, now_ms - _SETTLED_MS) for span in listing.spans]
         if runs:
             self._report("merging logs", {"objects": sum(map(len, runs)), "into": len(runs)})
         for run in runs:

@@ -7,11 +7,8 @@ Celery discovers these automatically if coord is installed. A program that uses 
 must import `coord.celery.registration` first, because kombu does not search for transports.
 """
 
-from coord.lazy_names import lazy_names
+from coord.public_names import public_dir
+lazy from coord.celery.batch import together
 
-__all__, __getattr__ = lazy_names(
-    __name__,
-    {
-        "coord.celery.batch": "together",
-    },
-)
+__all__ = ["together"]
+__dir__ = public_dir(__name__)

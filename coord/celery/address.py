@@ -54,7 +54,7 @@ class Address:
         path = f"/{self.space}" if self.space else ""
         return f"{'coords' if is_tls else 'coord'}://{login}{self.hosts}{path}"
 
-    def is_same_store(self, other: "Address") -> bool:
+    def is_same_store(self, other: Address) -> bool:
         """Whether both URLs name the same endpoints and prefix."""
         return self.prefix == other.prefix and set(self.endpoints) == set(other.endpoints)
 

@@ -15,7 +15,6 @@ import logging
 import re
 from collections.abc import Sequence, Set
 from itertools import count
-from typing import TypeAlias
 
 import msgspec
 from attrs import frozen
@@ -31,7 +30,7 @@ from coord.workers.worker_registry import read_live_workers
 
 NOT_IN_NAMES = re.compile(r"[^A-Za-z0-9_.@\-]+")
 LABEL_CHARS = 20
-Call: TypeAlias = tuple[str, str | None]
+type Call = tuple[str, str | None]
 """The name of an entry, and its task if that is stored."""
 
 log = logging.getLogger(beat.__name__)
@@ -53,7 +52,7 @@ class Application(msgspec.Struct, frozen=True):
     label: str = ""
     tasks: tuple[str, ...] = ()
 
-    def is_release_of(self, earlier: "Application") -> bool:
+    def is_release_of(self, earlier: Application) -> bool:
         """Tell whether both are one application, and not two services with the same name."""
         if (self.name, self.default_queue) != (earlier.name, earlier.default_queue):
             return False
@@ -200,7 +199,7 @@ async def _choose_label(
 async def _served_queues(client: Client, space: bytes, known: Sequence[Application]) -> set[str]:
     """Return the queues of running beats, and of those that are starting for the first time."""
     workers = await read_live_workers(client, Places())
-    served = {queue for worker in workers for queue in worker.given_queues}
+    served = {*worker.given_queues for worker in workers}
     for application in known:
         if (await client.get(Keys(space).worker(application.connection.encode()))).kvs:
             served.add(BeatKeys(space, application.label).queue)

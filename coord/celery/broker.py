@@ -123,7 +123,7 @@ class Broker:
                 *compare,
                 *map(self.exchanges.unchanged, tables, tables.values(), strict=False),
             ]
-            reads = [read for name in exchanges for read in self.exchanges.reads(name)]
+            reads = [*self.exchanges.reads(name) for name in exchanges]
             reply = await publisher.publish(messages, conditions, success, reads)
             if reply.succeeded:
                 return True
@@ -279,7 +279,7 @@ class Broker:
             ops.delete(self._keys.users(queue), prefix=True),
             ops.delete(self._keys.declared(queue)),
         ]
-        unbind = [op for name in exchanges for op in self.exchanges.unbind_all(name, queue)]
+        unbind = [*self.exchanges.unbind_all(name, queue) for name in exchanges]
         reply = await self._client.txn(compare, [*deletes, *unbind])
         if not reply.succeeded:
             return 0

@@ -134,9 +134,7 @@ class Chords:
         # Marked first, so that of many tasks that end at the same time only one does the work.
         is_due = [ops.missing(prefix + b"renewed"), ops.missing(prefix + b"joined")]
         if (await store.client.txn(is_due, [await self._mark_renewed(group)])).succeeded:
-            keys = [
-                key for folder in CONTENT for key in await list_keys(store.client, prefix + folder)
-            ]
+            keys = [*(await list_keys(store.client, prefix + folder)) for folder in CONTENT]
             await store.keep([*keys, *await store.large.keys_of(_owner(group))], self._kept_ms())
             await self._keep_structure(group)
 

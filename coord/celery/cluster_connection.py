@@ -9,7 +9,7 @@ import logging
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import coord
 from coord.celery.address import Address
@@ -17,7 +17,6 @@ from coord.celery.outage_retries import PatientClient, patience_s, patiently
 from coord.client.client import Client
 from coord.errors import CoordError, ErrorCode, Unavailable
 
-R = TypeVar("R")
 log = logging.getLogger("coord.celery")
 
 
@@ -69,7 +68,7 @@ class ClusterConnection:
                 "the connection is closed or belongs to the parent process", ErrorCode.STOPPING
             )
 
-    def run(self, work: Coroutine[Any, Any, R]) -> R:
+    def run[R](self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine on the client's thread and return its result.
 
         On behalf of a worker's task, it survives an outage; see `outage_retries`.

@@ -241,7 +241,7 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
     @contextmanager
     def _waiting(
         self, results: Iterable[Any] = (), on_message: OnMessage | None = None
-    ) -> Iterator["_Wait"]:
+    ) -> Iterator[_Wait]:
         if process.pid != self._pid:
             self._reset()  # a fork that Celery has not noticed
         wait = _Wait({id(async_result): async_result for async_result in results}, on_message)
@@ -256,7 +256,7 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
                     if not any(result.on_ready.listeners) and not self._is_waited_for(result):
                         self.remove(result)
 
-    def _has_present(self, wait: "_Wait") -> bool:
+    def _has_present(self, wait: _Wait) -> bool:
         """Ask the cluster once more before a wait is given up. Return whether a task has ended."""
         keys = [
             self.backend.get_key_for_task(async_result.id) for async_result in wait.left.values()
@@ -301,7 +301,7 @@ def tasks_of(result: Any) -> list[Any]:
     members = getattr(result, "results", None)
     if members is None:
         return [result]
-    return [task for member in members for task in tasks_of(member)]
+    return [*tasks_of(member) for member in members]
 
 
 def _weakly(method: Callable[..., object]) -> Callable[..., object]:

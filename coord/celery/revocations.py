@@ -24,6 +24,9 @@ from functools import partial
 from typing import Any, NoReturn
 
 import msgspec
+lazy from kombu.exceptions import KombuError
+lazy from kombu.serialization import loads
+lazy from kombu.utils import json as kombu_json
 
 from coord.celery.keys import TIME_DIGITS, Keys, quoted
 from coord.celery.stored_message import decode_message
@@ -52,10 +55,6 @@ def revoked_by(exchange: str, message: Mapping[str, Any]) -> list[bytes]:
     """Return the names of the tasks and stamps that an outgoing control message revokes."""
     if not exchange.endswith(".pidbox") or exchange.startswith("reply."):
         return []
-    # Imported here, so that `coord.celery` can be imported without the extra.
-    from kombu.exceptions import KombuError
-    from kombu.serialization import loads
-
     content_type = message["content-type"]
     try:
         command = loads(
@@ -162,8 +161,6 @@ class Revocations:
 
 def _names_of(value: bytes) -> list[tuple[int, bytes]]:
     """Return the names by which a stored message can be revoked, each with when it was sent."""
-    from kombu.utils import json as kombu_json
-
     try:
         message = decode_message(value)
         headers = kombu_json.loads(message.head).get("headers") or {}

@@ -94,7 +94,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
 
     # --- the connection ---------------------------------------------------------------------
 
-    def establish_connection(self) -> "Transport":
+    def establish_connection(self) -> Transport:
         """Connect. Errors are those of `ClusterConnection` and `check_options`."""
         options = self.client.transport_options
         timeout_s = self.client.connect_timeout
@@ -117,7 +117,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         keys = Keys(self.address.prefix)
         return Broker(self.cluster.client, keys, lease_ms, self._receive, self._receive)
 
-    def close_connection(self, connection: "Transport") -> None:
+    def close_connection(self, connection: Transport) -> None:
         """Close. Messages that were not acknowledged return to their queues at once."""
         for channels in (self._avail_channels, self.channels):
             while channels:
@@ -128,13 +128,13 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         self.cluster.close()
         self._inbox_waker.close()
 
-    def verify_connection(self, connection: "Transport") -> bool:
+    def verify_connection(self, connection: Transport) -> bool:
         """Whether the connection is open and belongs to this process."""
         return self.cluster.is_usable
 
     # --- consuming --------------------------------------------------------------------------
 
-    def drain_events(self, connection: "Transport", timeout: float | None = None) -> None:
+    def drain_events(self, connection: Transport, timeout: float | None = None) -> None:
         """Wait for one message and pass it to its consumer.
 
         Raises:
@@ -146,15 +146,15 @@ class Transport(virtual.Transport):  # type: ignore[misc]
                 self.cluster.check_usable()
                 raise TimeoutError
 
-    def register_with_event_loop(self, connection: "Transport", loop: Any) -> None:
+    def register_with_event_loop(self, connection: Transport, loop: Any) -> None:
         """Let kombu's event loop call `on_readable` when messages have arrived."""
         loop.add_reader(self._inbox_waker.descriptor, self.on_readable, connection, loop)
 
-    def unregister_from_event_loop(self, connection: "Transport", loop: Any) -> None:
+    def unregister_from_event_loop(self, connection: Transport, loop: Any) -> None:
         """End these calls."""
         loop.remove_reader(self._inbox_waker.descriptor)
 
-    def on_readable(self, connection: "Transport", loop: Any) -> None:
+    def on_readable(self, connection: Transport, loop: Any) -> None:
         """Pass all messages that have arrived to their consumers."""
         self._inbox_waker.hush()
         for _ in range(len(self._inbox)):

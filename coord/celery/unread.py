@@ -13,7 +13,7 @@ from coord.celery.consumer import Consumer, Delivery
 from coord.errors import CoordError, ErrorCode, Refused
 from coord.transport.waker import Waker
 
-_offered: "WeakValueDictionary[tuple[str, str], UnreadMessages]" = WeakValueDictionary()
+_offered: WeakValueDictionary[tuple[str, str], UnreadMessages] = WeakValueDictionary()
 """By login and queue."""
 
 

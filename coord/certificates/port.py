@@ -8,6 +8,7 @@ import attrs
 from coord.transport.addresses import secured
 from coord.transport.base import TransportError
 from coord.transport.settings import TlsFiles
+lazy from coord.transport.tls_context import TlsContext
 
 
 @attrs.frozen(kw_only=True)
@@ -104,9 +105,6 @@ class PortTls:
 
 def _file_fault(files: TlsFiles | None) -> str:
     """Return the transport's error for the files; "" if they are valid."""
-    # Imported here, because nodes without TLS do not need the library.
-    from coord.transport.tls_context import TlsContext
-
     assert files is not None
     try:
         TlsContext(files, listens=True).current()

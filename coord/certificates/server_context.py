@@ -5,6 +5,7 @@ from collections.abc import Callable
 
 from coord.certificates.port import PortTls
 from coord.errors import Misuse
+lazy from coord.transport.tls_context import TlsContext
 
 
 def serving_context(tls: PortTls, on_fault: Callable[[str], None]) -> ssl.SSLContext:
@@ -19,7 +20,4 @@ def serving_context(tls: PortTls, on_fault: Callable[[str], None]) -> ssl.SSLCon
     """
     if faults := list(tls.faults("--", {})):
         raise Misuse("; ".join(faults), code=None)
-    # Imported here, because servers without TLS do not need the library.
-    from coord.transport.tls_context import TlsContext
-
     return TlsContext(tls.files(), listens=True, on_fault=on_fault).for_server()

@@ -8,7 +8,7 @@ import functools
 import os
 import sys
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import click
 from click.core import ParameterSource
@@ -28,8 +28,6 @@ from coord.client.config.credentials import (
 from coord.client.config.settings import ENDPOINTS_VARIABLE, endpoints_from
 from coord.process.text_files import lasting_path
 
-R = TypeVar("R")
-
 ACCESS_PARAMETERS = ("as_user", "password_file", "cacert", "own_cert", "own_key", "skip_verify")
 """Names of these options among a command's parameters."""
 
@@ -41,7 +39,7 @@ _WITH_COLON = f"--password-file, or must be set in {USER}"
 _PASSWORD_SOURCES = f"--password-file FILE, {PASSWORD_FILE}, {PASSWORD}, or type it at the terminal"
 
 
-def endpoints_option(
+def endpoints_option[R](
     otherwise: str = "the embedded store of this machine",
 ) -> Callable[[Callable[..., R]], Callable[..., R]]:
     """Return the option `--endpoints`, whose help names what is used `otherwise`.

@@ -15,7 +15,7 @@ from coord.errors import Misuse
 from coord.protocol import limits
 
 
-class BytesType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
+class BytesType(click.ParamType[bytes]):
     """An argument as the bytes that the shell passed."""
 
     name = "text"
@@ -27,7 +27,7 @@ class BytesType(click.ParamType):  # type: ignore[type-arg]  # generic only in n
         return value if isinstance(value, bytes) else os.fsencode(value)
 
 
-class LeaseType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
+class LeaseType(click.ParamType[int]):
     """A lease id in hexadecimal, as all commands print it."""
 
     name = "lease id"
@@ -45,7 +45,7 @@ class LeaseType(click.ParamType):  # type: ignore[type-arg]  # generic only in n
         return lease
 
 
-class SecondsType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
+class SecondsType(click.ParamType[int]):
     """A time in seconds, with decimals, or with units as in "5m", converted to milliseconds."""
 
     name = "seconds"

@@ -43,7 +43,7 @@ async def queues(client: SessionStore, form: Format, space: str | None) -> None:
         coord celery queues -w json
     """
     spaces = await celery_spaces(client) if space is None else [space]
-    _print(form, [queue for name in spaces for queue in await celery_queues(client, name)])
+    _print(form, [*(await celery_queues(client, name)) for name in spaces])
 
 
 @celery.command(name="tasks")

@@ -5,8 +5,8 @@ from typing import Any
 
 import click
 
-from coord.lazy_names import import_permanently
-from coord.process.lazy_log import import_plain_structlog
+from coord.process.event_log import import_plain_structlog
+from coord.process.quick_imports import import_permanently
 
 # The processes of these commands log with structlog, and run no code of users.
 _LOGGING = ("coord.cli.dev", "coord.cli.jobs.workers.worker_start", "coord.cli.nodes.serve")

@@ -10,7 +10,8 @@ import signal
 import sys
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
+lazy from importlib.metadata import EntryPoint, entry_points
 
 import click
 
@@ -22,9 +23,6 @@ from coord.cli.lazy_commands import import_command
 from coord.errors import CoordError
 from coord.process.terminal import escaped, escaping_output
 from coord.version import VERSION
-
-if TYPE_CHECKING:
-    from importlib.metadata import EntryPoint
 
 EXTENSIONS = "coord.commands"
 _HINTS: dict[tuple[str | None, str], str] = {
@@ -137,9 +135,7 @@ def _terminate(number: int, frame: object) -> None:
     os._exit(ExitCode.TERMINATED)
 
 
-def _extensions() -> "dict[str, EntryPoint]":
-    from importlib.metadata import entry_points  # slow to import; built-in commands do without
-
+def _extensions() -> dict[str, EntryPoint]:
     return {point.name: point for point in entry_points(group=EXTENSIONS)}
 
 

@@ -11,13 +11,17 @@ import json
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from enum import StrEnum
-from typing import Any, TypeAlias
+from typing import Any
 
 import click
 from attrs import frozen
+lazy import rich.table
+lazy import rich.text
+lazy from rich.cells import cell_len
 
 from coord.process.terminal import escaped, escaped_for
 from coord.protocol.model import KeyValue
+lazy from coord.cli.rich_console import EscapingConsole
 
 PIPED_WIDTH = 200  # width of a table if the output is not a terminal
 WRAPPED_WIDTH_MIN = 12  # of a column whose text is wrapped
@@ -39,9 +43,9 @@ class Table:
     rows: Iterable[Iterable[object]]
 
 
-Text: TypeAlias = "str | Table | Iterable[Text] | Callable[[], Text] | None"
+type Text = str | Table | Iterable[Text] | Callable[[], Text] | None
 """Output for people: a line, a table, several of them, or a function that returns or prints it."""
-Reader: TypeAlias = "Text | Callable[[], Awaitable[Text]]"
+type Reader = Text | Callable[[], Awaitable[Text]]
 
 
 def print_result(form: Format, data: object, text: Text, table: Text = None) -> None:
@@ -131,16 +135,9 @@ def print_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> Non
     Nothing is cut off, and a value without spaces, such as an ID, stays on one line so that it can
     be copied. If the table then does not fit, each row is written as a line for each column.
     """
-    # Only here, because importing it takes longer than most commands.
-    from rich.cells import cell_len
-    from rich.table import Table
-    from rich.text import Text
-
-    from coord.cli.rich_console import EscapingConsole
-
     headings = list(columns)
     cells = [[_cell(value) for value in row] for row in rows]
-    table = Table(header_style="bold")
+    table = rich.table.Table(header_style="bold")
     needed_width = 3 * len(headings) + 1  # borders and padding
     for heading, *values in zip(headings, *cells, strict=True):
         may_wrap = any(" " in value for value in values)
@@ -152,7 +149,7 @@ def print_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> Non
         _print_rows_as_lines(headings, cells)
         return
     for row in cells:
-        table.add_row(*map(Text, row))
+        table.add_row(*map(rich.text.Text, row))
     console.print(table)
 
 

@@ -121,9 +121,7 @@ class ConfigurableCommand(CommonFirstCommand):
         ctx.meta[_SOURCES] = setting_sources
         origins = {setting.option.name: setting.source for setting in setting_sources.settings}
         try:
-            words = [
-                word for setting in setting_sources.settings for word in _to_arguments(setting)
-            ]
+            words = [*_to_arguments(setting) for setting in setting_sources.settings]
             return super().parse_args(ctx, [*words, *args])
         except click.MissingParameter as error:
             if isinstance(error.param, click.Option):
@@ -200,7 +198,7 @@ class ConfigurableCommand(CommonFirstCommand):
 
     def _refuse_unknown_variables(self, options: Iterable[click.Option]) -> None:
         """Raise `Misuse` for variables with this command's prefix that name none of its options."""
-        known = {variable for option in options for variable in self.variables(option)}
+        known = {*self.variables(option) for option in options}
         unknown = [
             _with_suggestion(name, known, self._prefix)
             for name in sorted(os.environ.keys() - known)
@@ -253,18 +251,14 @@ def _to_arguments(setting: Setting) -> list[str]:
         error.param = option
         raise
     starts = range(0, len(parts), option.nargs)
-    return [word for start in starts for word in (name, *parts[start : start + option.nargs])]
+    return [*(name, *parts[start : start + option.nargs]) for start in starts]
 
 
 def _parts(option: click.Option, value: Any) -> list[str]:
     """Return one or more values as text; a text with several values is split at commas."""
     if isinstance(value, list):
         # A nested list is one occurrence of an option that takes several values.
-        flat = [
-            part
-            for element in value
-            for part in (element if isinstance(element, list) else [element])
-        ]
+        flat = [*(element if isinstance(element, list) else [element]) for element in value]
         return [_text(part) for part in flat]
     text = _text(value, or_bool=option.type is click.BOOL)
     if option.multiple or option.nargs != 1:

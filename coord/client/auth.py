@@ -5,8 +5,6 @@ repeated after a conflict. The rules are those of etcd: before log-ins can be re
 root with the role root must exist, and it cannot be removed while they are.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Awaitable, Callable, Iterable, Sequence

@@ -4,8 +4,6 @@ Every method calls the asyncio method on that thread's event loop. Many threads 
 at the same time. In a forked child, it connects again; sessions and watches stay with the parent.
 """
 
-from __future__ import annotations
-
 import atexit
 import functools
 import threading
@@ -15,14 +13,14 @@ from types import TracebackType
 from typing import Any, Concatenate, Unpack
 
 from coord.aliases import Duration, refuses_bare_ms
-from coord.client import auth, factory, session, watch
+from coord.client import auth, factory, locks, session, watch
 from coord.client import client as aio
 from coord.client.concurrency.callbacks import check_callback
 from coord.client.concurrency.greenlets import new_caller
 from coord.client.concurrency.portal import Portal
 from coord.client.config.credentials import Access
 from coord.client.config.settings import ReadFrom
-from coord.client.locks import Held, block_locks
+from coord.client.locks import Held
 from coord.client.ops import Text
 from coord.process import forks as process
 
@@ -354,7 +352,7 @@ class Client:
 
         The lock is reentrant for the thread that holds it. Threads may share the returned object.
         """
-        return block_locks().ThreadLock(self._client, name, timeout, ttl, value)
+        return locks.ThreadLock(self._client, name, timeout, ttl, value)
 
 
 def connect(

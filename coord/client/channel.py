@@ -7,6 +7,7 @@ from coord.protocol import limits
 from coord.transport.base import ClientChannel, TransportError
 from coord.transport.choice import open_dialer
 from coord.transport.settings import LinkSettings, TlsFiles
+lazy from coord.transport.zmtp import raise_file_limit
 
 
 class LoopChannel(ClientChannel, Protocol):
@@ -73,8 +74,6 @@ def new_dialer(tls: TlsFiles | None = None) -> LoopDialer:
 
 def allow_many_connections() -> None:
     """Raise this process's limit of open files, for a program with thousands of clients."""
-    from coord.transport.zmtp import raise_file_limit
-
     raise_file_limit()
 
 

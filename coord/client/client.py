@@ -3,8 +3,6 @@
 Retries, numbering and routing are in the core, sockets in the driver.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Generator, Iterable
 from contextlib import AbstractAsyncContextManager
@@ -14,12 +12,12 @@ from typing import Any, cast
 import attrs
 
 from coord.aliases import Duration, milliseconds, refuses_bare_ms, to_ms
-from coord.client import ops
+from coord.client import locks, ops
 from coord.client.auth import Auth
 from coord.client.concurrency.portal import Portal
 from coord.client.config.settings import Settings, check_blocked
 from coord.client.driver import RUNNING, Driver
-from coord.client.locks import Held, block_locks
+from coord.client.locks import Held
 from coord.client.node_calls import NodeCalls
 from coord.client.ops import Text
 from coord.client.reserve import may_use_reserve
@@ -461,7 +459,7 @@ class Client(NodeCalls):
                 raised if the block raised its own exception.
             NotHolder: like SessionLost, but because somebody deleted the lock's key.
         """
-        return block_locks().TaskLock(self, name, timeout, ttl, value)
+        return locks.TaskLock(self, name, timeout, ttl, value)
 
     # --- users ---
 

@@ -14,6 +14,7 @@ import sys
 import time
 from collections.abc import Callable
 from functools import partial
+lazy import ctypes
 
 from coord.process import forks as process
 
@@ -56,8 +57,6 @@ else:
         """A descriptor that becomes readable at a time of `boot_s`; OSError if there is none."""
 
         def __init__(self) -> None:
-            import ctypes
-
             self.descriptor = -1
             self._times = ctypes.c_long * 4
             if sys.platform == "linux":

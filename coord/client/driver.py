@@ -396,7 +396,7 @@ class Driver:
         """Return for how long a lease surely stands."""
         return max(0.0, self._core.leases.held_until_ms(lease) - self.now_ms())
 
-    def second_connection(self) -> "Driver":
+    def second_connection(self) -> Driver:
         """Return a driver for another event loop, with the same cluster and user."""
         # The members that it was given may have left the cluster since.
         addresses = tuple(self._connections.channels.copy()) or self._settings.endpoints

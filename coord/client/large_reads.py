@@ -8,7 +8,7 @@ import math
 from collections.abc import Awaitable, Callable, Generator
 from functools import partial
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import asdict, replace
 
@@ -20,8 +20,7 @@ from coord.protocol.requests import Range, RangeReply, SortOrder, SortTarget
 PAGE_KEYS = 20_000
 _PAGE_DIVISOR = 8  # shrinks a page whose values are too large for one reply
 
-T = TypeVar("T")
-Reading = Generator[Range, RangeReply, T]
+type Reading[T] = Generator[Range, RangeReply, T]
 """A read in progress: it yields requests, is sent their replies, and returns its result."""
 
 _RANGE_DEFAULTS = {name: default for name, default in asdict(Range(b"")).items() if name != "key"}

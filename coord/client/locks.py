@@ -1,11 +1,14 @@
-"""What `client.lock` promises. The lock itself is a recipe, which is built on the client."""
+"""What `client.lock` promises. The lock itself is a recipe, which is built on the client.
 
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, AbstractContextManager
+Use its classes as attributes of this module. Importing them by name would load the recipe early.
+"""
+
 from typing import Protocol
 
-from coord.plugins import load
 from coord.protocol.requests import Compare
+lazy from coord.recipes.block_lock import TaskLock, ThreadLock
+
+__all__ = ["Held", "TaskLock", "ThreadLock"]
 
 
 class Held(Protocol):
@@ -27,16 +30,3 @@ class Held(Protocol):
     def guard(self) -> Compare:
         """Return the condition that makes a transaction fail once the lock is no longer held."""
         ...
-
-
-class BlockLocks(Protocol):
-    """Creates locks from an asyncio client and the arguments of `client.lock`."""
-
-    TaskLock: Callable[..., AbstractAsyncContextManager[Held]]
-    ThreadLock: Callable[..., AbstractContextManager[Held]]
-
-
-def block_locks() -> BlockLocks:
-    """Return the registered implementation."""
-    locks: BlockLocks = load("locks")
-    return locks

@@ -3,8 +3,6 @@
 Part of the asyncio client, in a separate file to keep both short.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
@@ -35,14 +33,13 @@ from coord.protocol.requests import (
     TransferLeader,
     TransferReply,
 )
+lazy from coord.config import MEMBER_NAME, address_fault
 
 STATUSES_TIMEOUT_MS = 2_000.0
 
 
 def _reachable(address: str) -> str:
     """Return a peer address with its scheme."""
-    from coord.config import address_fault  # slow to import, and few clients change members
-
     (written,) = endpoints_from([address], {})
     fault = address_fault("address", written, reachable=True)
     if fault:
@@ -246,8 +243,6 @@ class NodeCalls:
         return await self._change(ChangeMembers(MemberAct.REPLACE, name, where), timeout_ms)
 
     async def _change(self, op: ChangeMembers, timeout_ms: float | None) -> MembersReply:
-        from coord.config import MEMBER_NAME
-
         if not MEMBER_NAME.fullmatch(str(op.name)):
             detail = f"invalid name {op.name!r:.100}: use up to 63 letters, digits, '.', '_', '-'"
             raise error_from(ErrorCode.INVALID_OPTION, detail)

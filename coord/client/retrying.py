@@ -6,7 +6,7 @@ that timeout to, so it keeps retrying until the client is closed.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import NoReturn, TypeAlias
+from typing import NoReturn
 
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
 
@@ -14,9 +14,9 @@ RETRY_S = 0.2  # avoids a busy loop where a request fails immediately
 _NO_SPACE_S = 1.0  # space is freed slowly, and each retry sends all its bytes again
 OUTAGE = (Unavailable, MaybeDone)
 
-OnError: TypeAlias = Callable[[CoordError], object]
+type OnError = Callable[[CoordError], object]
 """Called with each error before the pause. It may log or record the error, or raise to stop."""
-Errors: TypeAlias = type[CoordError] | tuple[type[CoordError], ...]
+type Errors = type[CoordError] | tuple[type[CoordError], ...]
 
 
 async def until_answered[T](

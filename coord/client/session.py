@@ -1,7 +1,5 @@
 """A session: a lease that is renewed in the background, on asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Generator

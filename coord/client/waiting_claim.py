@@ -44,7 +44,7 @@ class WaitingClaim:
     A demand stands until it is answered, however long that takes. It costs no write while it waits.
     """
 
-    def __init__(self, make_carrier: Callable[["WaitingClaim"], Carrier]) -> None:
+    def __init__(self, make_carrier: Callable[[WaitingClaim], Carrier]) -> None:
         self._answers: deque[TxnReply | CoordError] = deque()
         self._notice: Notice | None = None
         self._arrived = asyncio.Event()

@@ -3,8 +3,6 @@
 The protocol (resuming, reassembly, credit) is in `watches.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Generator

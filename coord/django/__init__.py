@@ -8,14 +8,21 @@ commits.py enqueues tasks on commit, running.py runs them, and results.py reads 
 task_app.py declares them as job functions, with the parameters from signatures.py.
 """
 
-from coord.lazy_names import lazy_names
+from coord.public_names import public_dir
+lazy from coord.django.backend import Backend, call_of, get_app, job_id_of
+lazy from coord.django.options import job_options
+lazy from coord.django.schedules import periodic
+lazy from coord.django.transactions import create_outbox, enqueue_in_transaction, enqueue_on_commit
 
-__all__, __getattr__ = lazy_names(
-    __name__,
-    {
-        "coord.django.backend": "Backend call_of get_app job_id_of",
-        "coord.django.options": "job_options",
-        "coord.django.schedules": "periodic",
-        "coord.django.transactions": "create_outbox enqueue_in_transaction enqueue_on_commit",
-    },
-)
+__all__ = [
+    "Backend",
+    "call_of",
+    "create_outbox",
+    "enqueue_in_transaction",
+    "enqueue_on_commit",
+    "get_app",
+    "job_id_of",
+    "job_options",
+    "periodic",
+]
+__dir__ = public_dir(__name__)

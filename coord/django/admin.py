@@ -154,7 +154,7 @@ def _was_undone(backend: Backend, job_id: str) -> bool:
 
 def _overviews(request: Any) -> dict[str, Any]:
     backends = coord_backends()
-    databases = sorted({alias for backend in backends for alias in backend.outbox_databases})
+    databases = sorted({*backend.outbox_databases for backend in backends})
     return {
         "title": "Jobs",
         "states": STATES,

@@ -133,7 +133,7 @@ def _instance(given: object) -> object:
 class _TaskClass:
     """A class attribute that depends on the framework of each backend."""
 
-    def __get__(self, backend: "Backend | None", owner: type) -> type[Any]:
+    def __get__(self, backend: Backend | None, owner: type) -> type[Any]:
         return task_class(MAIN if backend is None else backend._framework)
 
 
@@ -453,7 +453,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         if status is None or status.state is not State.RUNNING:
             return status, 0
         reply = await store.client.get(store.places.workers + status.worker.encode())
-        jobs = (job for kv in reply.kvs if (entry := read_entry(kv.value)) for job in entry.jobs)
+        jobs = (*entry.jobs for kv in reply.kvs if (entry := read_entry(kv.value)))
         return status, next((job.started_unix_ms for job in jobs if job.id == job_id), 0)
 
     def _result(

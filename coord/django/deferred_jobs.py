@@ -4,7 +4,7 @@ import asyncio
 import uuid
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from django.db import connections, transaction
 
@@ -22,8 +22,6 @@ from coord.workers.jobs.errors import NotRelayed
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.outbox import Outbox
-
-R = TypeVar("R")
 
 
 def choose_database(mode: str, aliases: Sequence[str], calls: Sequence[Call[Any]]) -> str | None:
@@ -74,7 +72,7 @@ def _is_committed_manually(alias: str) -> bool:
     return not (autocommit or connection.in_atomic_block)
 
 
-class DeferredHandle(AsyncJobHandle[R]):
+class DeferredHandle[R](AsyncJobHandle[R]):
     """The handle of a job that may not exist yet. Its `id` is a row's until the job is found."""
 
     _transaction: tuple[Any, object, object] | None = None

@@ -11,7 +11,7 @@ import dataclasses
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from functools import cache
-from typing import Any, TypeVar, Unpack
+from typing import Any, Unpack
 
 import attrs
 from django.utils import timezone
@@ -34,7 +34,6 @@ from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.templates import named_arguments
 from coord.workers.jobs.job import PRIORITY_DEFAULT, PRIORITY_MAX
 
-F = TypeVar("F", bound=Callable[..., Any])
 DEFAULTS = JobOptions(attempts_max=1)  # as Django promises: a task runs once
 _PRIORITY_STEP = 20  # of Django's -100 to 100
 # A Django task already has these options, as `queue_name`, `priority` and `run_after`.
@@ -79,7 +78,7 @@ def task_class(framework: Framework) -> type[Any]:
 TaskWithOptions = task_class(MAIN)  # Django lets users pickle tasks, which needs this name
 
 
-def job_options(
+def job_options[F: Callable[..., Any]](
     *,
     name: str | None = None,
     no_retry_for: Iterable[type[BaseException]] | None = None,

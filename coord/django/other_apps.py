@@ -22,6 +22,7 @@ from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.outbox.outbox import Outbox
 from coord.workers.outbox.rows import TABLE
+lazy from coord.django.backend import coord_backends  # it needs a framework for tasks
 
 _DJANGO = "django:"
 
@@ -93,6 +94,4 @@ def _relayed_databases(app: App) -> list[str]:
 def _backends() -> list[Any]:
     if not (getattr(settings, "TASKS", None) and apps.is_installed("coord.django")):
         return []
-    from coord.django.backend import coord_backends  # it needs a framework for tasks
-
     return coord_backends()

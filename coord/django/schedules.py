@@ -1,7 +1,7 @@
 """Periodic tasks, declared on the task or in the settings. Declaring one needs no cluster."""
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
@@ -15,11 +15,10 @@ from coord.workers.schedules.checks import check_rule
 from coord.workers.schedules.schedule import When, rule_of
 from coord.workers.schedules.settings import checked_settings
 
-T = TypeVar("T")
 _OWN = ("task", "when", "args", "kwargs", "zone")
 
 
-def periodic(
+def periodic[T](
     when: When,
     *,
     name: str = "",

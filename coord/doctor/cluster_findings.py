@@ -317,7 +317,7 @@ def _newcomers(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> It
             yield warning(about, f"has caught up, but has had no vote for {since}: {advice}")
     names = {state.name for state in listed} | {member.name for s in ours for member in s.members}
     strangers: dict[str, Caller] = {}
-    for call in (call for status in ours for call in status.callers):
+    for call in (*status.callers for status in ours):
         is_late = call.is_refused or call.since_ms > WAITS_MS
         if call.name not in names and not call.cluster and call.ago_ms < CALLED_MS and is_late:
             strangers[call.name] = call
@@ -451,7 +451,7 @@ def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Find
 
 
 def _exposed_certificates(ours: Sequence[StatusReply]) -> Iterator[Finding]:
-    for page in sorted({page for status in ours for page in status.exposed_pages}):
+    for page in sorted({*status.exposed_pages for status in ours}):
         yield warning(Subject("certificates"), f"{page}: {EXPOSED_PAGE}", scope=page)
 
 
@@ -464,7 +464,7 @@ def _blocked_loops(ours: Sequence[StatusReply]) -> Iterator[Finding]:
 
 def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:
     names = {member.node: member.name for status in ours for member in status.members}
-    short = {node for status in ours for node in status.short_of_space}
+    short = {*status.short_of_space for status in ours}
     for node in sorted(short):
         text = "is short of disk space: all members reject writes that add data"
         text += " until it has room again; free space on its disk, purge a queue, or delete keys"

@@ -28,7 +28,7 @@ class Subject:
         return f"{self.kind} {self.name}" if self.name else self.kind
 
     @classmethod
-    def parse(cls, about: str) -> "Subject":
+    def parse(cls, about: str) -> Subject:
         """Return the subject that a stored record or a request names, such as "queue mail"."""
         kind, _, name = about.partition(" ")
         return cls(kind, name)
@@ -86,12 +86,12 @@ class Finding:
         """The summary, followed by the remedy."""
         return "; ".join((self.summary, *self.remedy))
 
-    def without_user_data(self) -> "Finding":
+    def without_user_data(self) -> Finding:
         """Return this finding as an alert may show it."""
         summary = self.safe_summary or self.summary
         return evolve(self, summary=summary, remedy=self.safe_remedy or self.remedy, detail="")
 
-    def named(self, problem: str, *extent: int) -> "Finding":
+    def named(self, problem: str, *extent: int) -> Finding:
         """Return this finding with its kind and extent."""
         return evolve(self, problem=problem, extent=extent)
 

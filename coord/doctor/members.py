@@ -27,7 +27,7 @@ class Member:
     error: str = ""
 
     @classmethod
-    def of(cls, endpoint: str, answer: StatusReply | CoordError) -> "Member":
+    def of(cls, endpoint: str, answer: StatusReply | CoordError) -> Member:
         """Return the member for an answer."""
         if isinstance(answer, CoordError):
             return cls(endpoint, error=str(answer) or type(answer).__name__)

@@ -4,8 +4,6 @@ A request without a token uses a client without a log-in: the gateway has no rig
 tokens are the cluster's (coord.auth.tokens), so every gateway accepts those of all others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hmac

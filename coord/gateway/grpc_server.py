@@ -1,7 +1,5 @@
 """The services over gRPC: messages on streams of HTTP/2."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import struct
@@ -94,7 +92,7 @@ class GrpcServer:
         """
         for connection in self._connections:
             connection.go_away()
-        streams = [stream for connection in self._connections for stream in connection.streams]
+        streams = [*connection.streams for connection in self._connections]
         await _finished([stream.task for stream in streams if not stream.has_no_end], patience_s)
         await asyncio.gather(
             *(connection.close_gracefully(patience_s) for connection in self._connections)

@@ -1,7 +1,5 @@
 """The services as JSON over HTTP, and the pages that probes and dashboards read."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping

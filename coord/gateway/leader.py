@@ -1,7 +1,5 @@
 """The cluster's leader as required by calls with etcd's request metadata `hasleader`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """The member beside a gateway, which the headers of answers name."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """Runs a gateway as a process: it connects to the cluster and listens until it is stopped."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -7,7 +7,6 @@ Prometheus' client library.
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from itertools import accumulate
-from typing import Generic, TypeVar
 
 import attrs
 from prometheus_client import ProcessCollector, generate_latest
@@ -24,7 +23,6 @@ from coord.monitoring.server import Page, Response
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
-Source = TypeVar("Source")
 Value = float | Histogram
 Labelled = Mapping[str, Value] | Mapping[tuple[str, ...], Value]
 Reading = Value | Labelled | None
@@ -40,7 +38,7 @@ class Kind(Enum):
 
 
 @attrs.frozen
-class Metric(Generic[Source]):
+class Metric[Source]:
     """A metric and its source.
 
     Attributes:

@@ -21,7 +21,7 @@ from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socketserver import TCPServer
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 import attrs
@@ -29,9 +29,7 @@ import attrs
 from coord.monitoring.address import host_and_port
 from coord.transport.addresses import listening_host
 from coord.transport.settings import TlsFiles
-
-if TYPE_CHECKING:
-    from coord.transport.tls_context import TlsContext
+lazy from coord.transport.tls_context import TlsContext
 
 CONNECTIONS_MAX = 32
 HEAD_BYTES_MAX = 16 * 1024
@@ -111,10 +109,7 @@ class HttpServer:
         self._thread.join(_CLOSE_S)
 
 
-def _tls_context(files: TlsFiles | None) -> "TlsContext":
-    # Imported here, because only https needs the library.
-    from coord.transport.tls_context import TlsContext
-
+def _tls_context(files: TlsFiles | None) -> TlsContext:
     context = TlsContext(files, listens=True)
     context.current()  # report errors in the files now
     return context
@@ -125,7 +120,7 @@ class _Server(ThreadingHTTPServer):
     request_queue_size = 128
 
     def __init__(
-        self, host: str, port: int, pages: Mapping[str, LongPoll], tls: "TlsContext | None"
+        self, host: str, port: int, pages: Mapping[str, LongPoll], tls: TlsContext | None
     ) -> None:
         self.pages = pages
         self._tls = tls

@@ -39,7 +39,7 @@ class MemoryPlan:
     """What a request may cost; see `coord.store.budget`."""
 
     @classmethod
-    def of(cls, limit_bytes: int) -> "MemoryPlan":
+    def of(cls, limit_bytes: int) -> MemoryPlan:
         """Return the plan for a limit; 0 for none."""
         plan = cls(limit_bytes=limit_bytes)
         if not limit_bytes:

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from types import FrameType
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
 from coord.config import NodeConfig
 from coord.errors import CoordError, Corruption, ErrorCode, Misuse
@@ -54,9 +54,7 @@ from coord.wal.origin import Origin
 from coord.wal.scratch_file import ScratchFile
 from coord.wal.spool import SPOOL_NAME, Spool
 from coord.wal.threaded import ThreadedStorage, exit_at_once, open_storage
-
-if TYPE_CHECKING:
-    from coord.node.server.monitoring import NodeHttp
+lazy from coord.node.server.monitoring import NodeHttp
 
 _LEAVE_MS = 1500.0  # time for handing over leadership and sending answers
 # Members contact each other every second, and reconnect within half a second.
@@ -149,9 +147,6 @@ def serve(
     links = links_of(config)
     if not config.listen_http:
         return _Process(config, links, None).run(on_ready, etcd_urls)
-    # Imported here, because nodes without it need neither the HTTP server nor the metrics library.
-    from coord.node.server.monitoring import NodeHttp
-
     http = NodeHttp(config.listen_http, links.client.tls)
     try:
         return _Process(config, links, http).run(on_ready, etcd_urls)
@@ -162,7 +157,7 @@ def serve(
 class _Process:
     """The life of one member's process: take the folder, join, serve, leave."""
 
-    def __init__(self, config: NodeConfig, links: Links, http: "NodeHttp | None") -> None:
+    def __init__(self, config: NodeConfig, links: Links, http: NodeHttp | None) -> None:
         """Lock the folder, and open the two ports."""
         self._config = config
         self._links = links

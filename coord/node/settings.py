@@ -83,7 +83,7 @@ class NodeSettings:
         """The cluster id used by clients, which a restore keeps."""
         return self.lineage or self.cluster
 
-    def within(self, limit_bytes: int) -> "NodeSettings":
+    def within(self, limit_bytes: int) -> NodeSettings:
         """Return the settings for a memory limit, with buffers that fit into it; 0: no limit."""
         plan = MemoryPlan.of(limit_bytes) if limit_bytes else self.memory
         unpacked_keys = plan.share(6 * limits.KIB, self.packing.unpacked_keys)

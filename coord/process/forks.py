@@ -1,7 +1,6 @@
 """Tells whether a fork is safe, and notices forks without a system call."""
 
 import os
-import threading
 from contextlib import suppress
 
 pid = os.getpid()
@@ -25,8 +24,6 @@ def has_threads_or_files() -> bool:
 def _after_fork() -> None:
     global pid
     pid = os.getpid()
-    # Older versions of Python keep the parent's ID, so `os.setpriority` would change the parent.
-    vars(threading.main_thread())["_native_id"] = threading.get_native_id()
 
 
 if hasattr(os, "register_at_fork"):

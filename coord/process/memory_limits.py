@@ -6,6 +6,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+lazy import psutil
+
 _PROCESS = Path("/proc/self")
 _GROUPS = Path("/sys/fs/cgroup")
 # By version of control groups: the files of the limit and the use, and the prefix of statistics.
@@ -19,8 +21,6 @@ def available_bytes() -> int:
     if sys.platform == "linux":
         return memory_left_bytes()
     else:
-        import psutil
-
         return int(psutil.virtual_memory().available)
 
 

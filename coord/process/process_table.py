@@ -12,6 +12,8 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from typing import NamedTuple
 
+lazy import psutil
+
 MARK_VARIABLE = "COORD_ATTEMPT_MARK"
 
 # The fields of /proc/PID/stat, counted after the name; see proc(5).
@@ -59,8 +61,6 @@ def read_process(pid: int) -> Process | None:
         started = int(fields[_START_TIME])
         return Process(pid, started, int(fields[_PARENT]), int(fields[_GROUP]), ignores_term)
     else:
-        import psutil
-
         with suppress(psutil.Error, OSError):
             process = psutil.Process(pid)
             if process.status() != psutil.STATUS_ZOMBIE:
@@ -110,8 +110,6 @@ def _all_pids() -> list[int]:
         if sys.platform == "linux":
             return [int(name) for name in os.listdir("/proc") if name.isdecimal()]
         else:
-            import psutil
-
             # macOS lists its kernel as process 0, but to system calls, 0 means the caller.
             return [pid for pid in psutil.pids() if pid != 0]
     except OSError:  # there is no /proc, or no free file descriptor
@@ -132,8 +130,6 @@ def _mark_of(pid: int) -> str:
             _, _, rest = (b"\0" + environment.read()).partition(f"\0{MARK_VARIABLE}=".encode())
             return rest.partition(b"\0")[0].decode(errors="replace")
     else:
-        import psutil
-
         with suppress(psutil.Error, OSError):
             return str(psutil.Process(pid).environ().get(MARK_VARIABLE, ""))
     return ""

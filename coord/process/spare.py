@@ -17,8 +17,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
-from coord.lazy_names import import_permanently
 from coord.process.forks import has_threads_or_files
+from coord.process.quick_imports import import_permanently
 
 _SIZE_BYTES = 4
 _ARGUMENT_ADDRESSES = slice(45, 47)  # arg_start and arg_end of proc_pid_stat(5), after the name

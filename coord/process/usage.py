@@ -6,6 +6,9 @@ What the system does not tell is 0.
 import os
 import sys
 from typing import NamedTuple
+lazy import ctypes
+
+lazy import psutil
 
 
 class Memory(NamedTuple):
@@ -25,8 +28,6 @@ def own_memory() -> Memory:
         except OSError, ValueError:
             return Memory()
     else:
-        import psutil
-
         memory_info = psutil.Process().memory_info()
         return Memory(memory_info.vms, memory_info.rss)
 
@@ -40,8 +41,6 @@ def resident_bytes(pid: int) -> int:
         except OSError, ValueError, IndexError:
             return 0
     else:
-        import psutil
-
         try:
             return int(psutil.Process(pid).memory_info().rss)
         except psutil.Error:
@@ -50,8 +49,6 @@ def resident_bytes(pid: int) -> int:
 
 def release_free_memory() -> None:
     """Return freed memory to the system, which glibc otherwise keeps for the process."""
-    import ctypes  # most processes never need it
-
     if trim := getattr(ctypes.pythonapi, "malloc_trim", None):
         trim(0)
 

@@ -31,7 +31,7 @@ class Site(msgspec.Struct, frozen=True):
         """How operators know it."""
         return self.member or self.host
 
-    def is_same(self, other: "Site") -> bool:
+    def is_same(self, other: Site) -> bool:
         """Whether both are one machine, or one has replaced the other."""
         if self.member and other.member:
             return self.member == other.member

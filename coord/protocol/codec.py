@@ -4,14 +4,12 @@ Decoders are stateless, built once per type and shared. A log payload starts wit
 that later formats can be recognized.
 """
 
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
 from coord.errors import ErrorCode, ProtocolError
 from coord.protocol.frames import Batch, Budget, ClientFrame, NodeFrame
-
-T = TypeVar("T")
 
 BATCH_VERSION = 1
 BUDGET_VERSION = 2  # with a budget, which an older member must not ignore in silence
@@ -19,7 +17,7 @@ BUDGET_VERSION = 2  # with a budget, which an older member must not ignore in si
 _encoder = msgspec.msgpack.Encoder()
 
 
-class Codec(Generic[T]):
+class Codec[T]:
     """Encodes and decodes one type (often a union of frames)."""
 
     def __init__(self, kind: Any) -> None:

@@ -225,11 +225,11 @@ class Txn(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
     compare: Annotated[tuple[Compare, ...], Meta(max_length=limits.TXN_OPS_MAX)] = ()
     success: Annotated[
-        tuple["Put | DeleteRange | Range | Txn | Claim | GiveBack | ForEach", ...],
+        tuple[Put | DeleteRange | Range | Txn | Claim | GiveBack | ForEach, ...],
         Meta(max_length=limits.TXN_OPS_MAX),
     ] = ()
     failure: Annotated[
-        tuple["Put | DeleteRange | Range | Txn | Claim | GiveBack | ForEach", ...],
+        tuple[Put | DeleteRange | Range | Txn | Claim | GiveBack | ForEach, ...],
         Meta(max_length=limits.TXN_OPS_MAX),
     ] = ()
 
@@ -458,7 +458,7 @@ class TxnReply(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
     revision: int
     succeeded: bool
-    replies: tuple["TxnOpReply", ...]
+    replies: tuple[TxnOpReply, ...]
 
 
 class ClaimReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=5):

@@ -49,7 +49,7 @@ class Sources(msgspec.Struct, frozen=True, array_like=True):
 
     def __post_init__(self) -> None:
         """Validate the fields; this also runs when a message is decoded."""
-        prefixes = [prefix for rank in self.ranks for prefix in rank]
+        prefixes = [*rank for rank in self.ranks]
         if len(prefixes) > limits.CLAIM_SOURCES_MAX or any(
             b"/" in prefix[:-1] for prefix in prefixes
         ):

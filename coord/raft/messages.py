@@ -268,7 +268,7 @@ class ChunkRead(msgspec.Struct, frozen=True):
 class EntriesRead(msgspec.Struct, frozen=True):
     """The committed entries after `prev_index`. `prev_term` 0: a snapshot must be sent instead."""
 
-    wanted: "EntriesWanted"
+    wanted: EntriesWanted
     prev_index: int = 0
     prev_term: int = 0
     entries: tuple[Entry, ...] = ()

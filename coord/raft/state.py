@@ -62,7 +62,7 @@ class Transitions(Protocol):
 class Behaviour:
     """The event handlers of a role; by default, events are refused or ignored."""
 
-    def __init__(self, state: "State", transitions: Transitions) -> None:
+    def __init__(self, state: State, transitions: Transitions) -> None:
         self._state = state
         self._turn = transitions
         self.handlers: dict[type, Callable[[Any], None]] = {}

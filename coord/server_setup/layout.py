@@ -53,7 +53,7 @@ class Machine:
     root: Path = attrs.field(default=Path("/"), converter=_absolute)
 
     @staticmethod
-    def of_connection(file: str | None) -> "Machine | None":
+    def of_connection(file: str | None) -> Machine | None:
         """Return the machine whose own connection file this is; None for any other file."""
         path = _absolute(file or "/")
         machine = Machine(path.parent.parent.parent)

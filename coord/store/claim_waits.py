@@ -40,7 +40,7 @@ class _Group:
     """The ranges whose folders are not known yet."""
     stocked: dict[int, dict[bytes, None]] = Factory(dict)
     """The folders that may have keys, by rank, in the order of their turns."""
-    waits: dict[int, "_Wait"] = Factory(dict)
+    waits: dict[int, _Wait] = Factory(dict)
     is_used: bool = True
 
 

@@ -63,7 +63,7 @@ class Writer:
         """Number of unacknowledged answers, which is the same on all members."""
 
     @classmethod
-    def restored(cls, state: WriterState) -> "Writer":
+    def restored(cls, state: WriterState) -> Writer:
         """Build from a snapshot row."""
         writer = cls(state.ttl_ms, state.seen_ms)
         writer.floor = state.floor
@@ -146,7 +146,7 @@ class Writers:
         """The memory of the large answers that are stored."""
 
     @classmethod
-    def restored(cls, states: list[WriterState]) -> "Writers":
+    def restored(cls, states: list[WriterState]) -> Writers:
         """Build from snapshot rows in ascending order of id."""
         writers = cls()
         writers.table = {row.writer: Writer.restored(row) for row in states}

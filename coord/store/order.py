@@ -11,9 +11,6 @@ Ranges are half open, [low, high); `high` None means no upper limit.
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
 from itertools import filterfalse
-from typing import Generic, TypeVar
-
-K = TypeVar("K", bytes, int)
 
 CHUNK_KEYS = 512  # target size of a chunk, which is split at twice this
 FOLD_KEYS = 512  # new keys before they are merged: takes 1 to 2 ms with a million keys
@@ -22,7 +19,7 @@ _SPARSE = 16  # keys with this many others between them are inserted one by one
 _RESORT_KEYS = 24  # with this many new keys in a chunk, sorting it again is cheaper
 
 
-class OrderedKeys(Generic[K]):
+class OrderedKeys[K: (bytes, int)]:
     """A sorted set with cheap insertion."""
 
     __slots__ = ("_chunks", "_greatest", "fresh")
@@ -37,7 +34,7 @@ class OrderedKeys(Generic[K]):
         """
 
     @classmethod
-    def of_sorted(cls, keys: list[K]) -> "OrderedKeys[K]":
+    def of_sorted(cls, keys: list[K]) -> OrderedKeys[K]:
         """Build from keys already in ascending order, without duplicates."""
         ordered_keys = cls()
         ordered_keys._chunks = [

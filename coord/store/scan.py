@@ -9,13 +9,8 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from heapq import heappop, heappush
-from typing import Generic, TypeVar
 
 from coord.store.order import OrderedKeys
-
-K = TypeVar("K", bytes, int)
-T = TypeVar("T")
-V = TypeVar("V")
 
 
 def next_bytes(key: bytes) -> bytes:
@@ -32,7 +27,7 @@ def _last_key[K: (bytes, int)](removed: tuple[Sequence[K], object]) -> K:
     return removed[0][-1]
 
 
-class FrozenScan(Generic[K, T, V]):
+class FrozenScan[K: (bytes, int), T, V]:
     """A scan over the current state of a table.
 
     Args:

@@ -1,10 +1,7 @@
 """For tests: a store inside the test's process. `local_cluster` starts real clusters."""
 
-from coord.lazy_names import lazy_names
+from coord.public_names import public_dir
+lazy from coord.testing.local import LocalClient, LocalCluster
 
-__all__, __getattr__ = lazy_names(
-    __name__,
-    {
-        "coord.testing.local": "LocalClient LocalCluster",
-    },
-)
+__all__ = ["LocalClient", "LocalCluster"]
+__dir__ = public_dir(__name__)

@@ -20,11 +20,11 @@ import itertools
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Self, TypeVar
+from typing import Any, Self, cast
 
 from coord.aliases import Duration, milliseconds, refuses_bare_ms, to_ms
-from coord.client import ops
-from coord.client.locks import Held, block_locks
+from coord.client import locks, ops
+from coord.client.locks import Held
 from coord.client.ops import Text
 from coord.client.sans_io.claims import ClaimSink
 from coord.client.waiting_claim import Carrier
@@ -59,7 +59,6 @@ from coord.protocol.requests import (
 from coord.store.state_machine import Store
 from coord.testing.local_claims import Link, LocalCarrier, LocalClaims
 
-R = TypeVar("R")
 _UNRECORDED_WRITER = 1
 
 
@@ -96,7 +95,7 @@ class LocalCluster:
         self._sessions: list[LocalSession] = []
         self._claims = LocalClaims()
 
-    def client(self) -> "LocalClient":
+    def client(self) -> LocalClient:
         """Return a new client of this store."""
         return LocalClient(self)
 
@@ -134,15 +133,15 @@ class LocalCluster:
                 session.lost.set()
 
     @property
-    def sessions(self) -> tuple["LocalSession", ...]:
+    def sessions(self) -> tuple[LocalSession, ...]:
         """The open sessions, in order of creation."""
         return tuple(self._sessions)
 
-    def follow(self, watch: "LocalWatch") -> None:
+    def follow(self, watch: LocalWatch) -> None:
         """Start delivering events to a watch."""
         self._watches.append(watch)
 
-    def forget(self, watch: "LocalWatch") -> None:
+    def forget(self, watch: LocalWatch) -> None:
         """Stop delivering events to a watch."""
         if watch in self._watches:
             self._watches.remove(watch)
@@ -158,11 +157,11 @@ class LocalCluster:
             watch.fail(error_from(ErrorCode.COMPACTED))
         self._cut = []
 
-    def join(self, session: "LocalSession") -> None:
+    def join(self, session: LocalSession) -> None:
         """Renew this session's lease from now on."""
         self._sessions.append(session)
 
-    def leave(self, session: "LocalSession") -> None:
+    def leave(self, session: LocalSession) -> None:
         """Stop renewing the lease of this session."""
         if session in self._sessions:
             self._sessions.remove(session)
@@ -390,7 +389,7 @@ class LocalClient:
         self, name: Text, *, timeout: Duration | None = None, ttl: Duration = 10, value: Text = b""
     ) -> AbstractAsyncContextManager[Held]:
         """See Client.lock."""
-        return block_locks().TaskLock(self, name, timeout, ttl, value)
+        return locks.TaskLock(cast("Any", self), name, timeout, ttl, value)
 
     def watch(
         self,
@@ -413,7 +412,7 @@ class LocalClient:
         link = Link(lambda txn: self._write(txn, TxnReply))
         return self.cluster._carrier(link, (sources, lease, target), sink)
 
-    def _write(self, op: WriteOp, kind: type[R]) -> R:
+    def _write[R](self, op: WriteOp, kind: type[R]) -> R:
         if self._requests_to_lose:
             self._requests_to_lose -= 1
             raise MaybeDone("the request was lost", ErrorCode.LOST_ANSWER)
@@ -423,7 +422,7 @@ class LocalClient:
             raise MaybeDone("the answer was lost", ErrorCode.LOST_ANSWER)
         return _expect(reply, kind)
 
-    def _read(self, op: ReadOp, kind: type[R]) -> R:
+    def _read[R](self, op: ReadOp, kind: type[R]) -> R:
         return _expect(self.cluster.store.read(op), kind)
 
 

@@ -14,6 +14,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import closing
 from typing import Protocol
+lazy import fcntl  # not on Windows, where the commands for backups import this module
 
 from coord.errors import Unavailable
 from coord.process.directory_sync import sync_directory, sync_directory_at
@@ -262,7 +263,7 @@ class RealDisk:
         self._lock_fd = -1
         self._file = RealFile if syncs else UnsyncedFile
 
-    def by_path(self) -> "PathDisk":
+    def by_path(self) -> PathDisk:
         """Return what is at the path of this directory, also after it was moved or replaced."""
         return PathDisk(self._path)
 
@@ -405,8 +406,6 @@ def _take_lock(fd: int, path: str, *, is_exclusive: bool) -> None:
     Raises:
         Unavailable: another process has it.
     """
-    import fcntl  # not on Windows, where the commands for backups import this module
-
     kind = fcntl.LOCK_EX if is_exclusive else fcntl.LOCK_SH
     try:
         fcntl.flock(fd, kind | fcntl.LOCK_NB)

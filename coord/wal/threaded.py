@@ -79,7 +79,7 @@ def open_storage(
     wake: Wake,
     on_fatal: OnFatal = exit_at_once,
     settings: LogSettings | None = None,
-) -> "ThreadedStorage":
+) -> ThreadedStorage:
     """Open a data directory and start its threads.
 
     Args:

@@ -72,7 +72,7 @@ class Wal:
         return Scrubber(folder, self.log.identity)
 
     @staticmethod
-    def open(disk: Disk, identity: Identity, settings: LogSettings | None = None) -> "Wal":
+    def open(disk: Disk, identity: Identity, settings: LogSettings | None = None) -> Wal:
         """Open a data folder; initialize it if it is empty.
 
         Args:

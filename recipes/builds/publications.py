@@ -64,7 +64,7 @@ class Content:
                 return blob.size_bytes
         return len(self.value)
 
-    def is_like(self, other: "Content") -> bool:
+    def is_like(self, other: Content) -> bool:
         """Tell whether followers would get the same from both."""
         return (self.digest, self.is_folder) == (other.digest, other.is_folder)
 

@@ -12,6 +12,7 @@ import threading
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import closing, suppress
 from pathlib import Path
+lazy import sqlite3  # not part of every Python
 
 import msgspec
 
@@ -193,8 +194,6 @@ def _checkpoint(path: Path) -> None:
     wal = Path(f"{path.resolve()}-wal")
     if not (wal.is_file() and wal.stat().st_size):
         return
-    import sqlite3  # not part of every Python
-
     try:
         with closing(sqlite3.connect(path, timeout=1)) as database:
             is_busy, *_ = database.execute("PRAGMA wal_checkpoint(FULL)").fetchone()

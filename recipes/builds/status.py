@@ -82,7 +82,7 @@ class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
     has_ended: bool = False
     needs_storage: bool = False
 
-    def ended(self, failure: BaseException | None) -> "Attempt":
+    def ended(self, failure: BaseException | None) -> Attempt:
         """Return this attempt after its end, without a failure if it was only stopped."""
         if failure is None:
             return msgspec.structs.replace(self, has_ended=True)

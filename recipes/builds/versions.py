@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from attrs import evolve, field, frozen
@@ -76,7 +76,6 @@ from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.threads import in_thread
 from coord.recipes.parts.timer import Timer, WallTimer
 
-T = TypeVar("T")
 Load = Callable[[Path], Any]
 _READ = (*NAMES, PUBLISHED)
 _SHOWN_BYTES = 200
@@ -538,7 +537,7 @@ class Versions:
             result = content.blob or content.value
             await on_disk(partial(save, turn, result, content.is_folder, download))
 
-    async def _transfer(self, copy: Callable[[threading.Event], T]) -> T:
+    async def _transfer[T](self, copy: Callable[[threading.Event], T]) -> T:
         """Run `copy` on a thread; its argument is set when nobody waits for it any more."""
         with abandon_on_exit() as given_up:
             is_real = not self._results.needs_greenlets

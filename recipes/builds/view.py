@@ -65,7 +65,7 @@ _NOT_ASKED = "%s; this user may not request a rebuild (%s), so run coord put %s 
 
 log = logging.getLogger("coord")
 # By the id of a client, its last view that has timed out waiting for the first read.
-_unanswered: "WeakValueDictionary[int, BuildView]" = WeakValueDictionary()
+_unanswered: WeakValueDictionary[int, BuildView] = WeakValueDictionary()
 
 
 class BuildView(View):

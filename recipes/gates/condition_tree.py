@@ -5,13 +5,12 @@ that are not made of others. So each has its own types for "any" and "all", base
 """
 
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from coord.errors import Misuse
 
-T = TypeVar("T")
 DEPTH_MAX = 8  # combinations inside each other
 _NAMESAKES = ("AllOf", "AnyOf", "Gate", "Signal", "Size", "Time")
 
@@ -31,7 +30,7 @@ class Combination(msgspec.Struct, frozen=True):
         """How many of the conditions must be met."""
         return 1 if self.kind == "any" else len(self.of)
 
-    def met_at(self, moments: Sequence[T]) -> T | None:
+    def met_at[T](self, moments: Sequence[T]) -> T | None:
         """Return the moment at which enough of the conditions were met; None if too few were.
 
         Args:
@@ -44,7 +43,7 @@ class Combination(msgspec.Struct, frozen=True):
 def leaves(condition: object) -> tuple[Any, ...]:
     """Return the conditions that are not made of others, in order."""
     if isinstance(condition, Combination):
-        return tuple(leaf for part in condition.of for leaf in leaves(part))
+        return tuple(*leaves(part) for part in condition.of)
     return (condition,)
 
 
@@ -59,7 +58,7 @@ def shape_error(condition: object, leaves_max: int) -> str:
         for combination in inner:
             if not combination.of:
                 return f"an {combination.kind!r} condition must not be empty"
-        level = [part for combination in inner for part in combination.of]
+        level = [*combination.of for combination in inner]
     count = len(leaves(condition))
     return f"{count} conditions; the maximum is {leaves_max}" if count > leaves_max else ""
 
@@ -84,4 +83,4 @@ def refuse_namesakes(value: object, package: str) -> None:
                 detail = f"{name} from {other} does not work here: {right}"
                 raise Misuse(detail)
         parts: list[object] = [node.of for node in level if isinstance(node, Combination)]
-        level = [part for of in parts if isinstance(of, Sequence) for part in of]
+        level = [*of for of in parts if isinstance(of, Sequence)]

@@ -86,13 +86,13 @@ class Opened(msgspec.Struct, frozen=True, tag="opened"):
 class AnyOf(Combination, frozen=True, tag="any"):
     """At least one of the conditions is met."""
 
-    of: tuple["Condition", ...]
+    of: tuple[Condition, ...]
 
 
 class AllOf(Combination, frozen=True, tag="all"):
     """All of the conditions are met."""
 
-    of: tuple["Condition", ...]
+    of: tuple[Condition, ...]
 
 
 Leaf = Size | Present | Signal | Time | Opened
@@ -116,7 +116,7 @@ class ConditionState(msgspec.Struct, frozen=True):
     target: int
     met: Met | None
     since_unix_ms: int
-    of: tuple["ConditionState", ...] = ()
+    of: tuple[ConditionState, ...] = ()
 
     def __str__(self) -> str:
         if not self.of:

@@ -287,9 +287,7 @@ class Gate:
         # If the gate closes again, the latch says from where to count. So it has to be read first.
         epoch = self._known_epoch()
         leaf_reads = [reads(leaf, epoch) for leaf in self._leaves]
-        reply = await self._client.txn(
-            success=[*fixed, *(op for ops_ in leaf_reads for op in ops_)]
-        )
+        reply = await self._client.txn(success=[*fixed, *(*ops_ for ops_ in leaf_reads)])
         latch, state = map(only, reply.replies[:2])
         declared = decoded(state, Declared)
         current_epoch = self._epoch(latch, declared)

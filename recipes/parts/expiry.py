@@ -10,7 +10,7 @@ through `retrying`, or pass errors to `forget_if_lost` in a loop that tries agai
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeVar, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 from attrs import define
 
@@ -18,8 +18,6 @@ from coord.errors import CoordError, ErrorCode, Refused
 from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.protocol.requests import LeaseGrantReply
 from coord.recipes.parts.timer import Timer
-
-R = TypeVar("R")
 
 KEYS_MAX = 4096
 _KEPT_MS_MAX = LEASE_TTL_MS_MAX * 3 // 4  # a third more still is a valid time to live
@@ -83,7 +81,7 @@ class ExpiryLeases:
         used = self._used[kept_ms] = _Used(granted.lease, until_unix_ms)
         return used
 
-    async def retrying(self, write: Callable[[], Awaitable[R]]) -> R:
+    async def retrying[R](self, write: Callable[[], Awaitable[R]]) -> R:
         """Return the result of `write`; if the store has lost a lease, call it once more.
 
         Args:

@@ -7,8 +7,6 @@ Threads have places of their own.
 A cancelled wait leaves no key behind, even if the cluster cannot be reached at that moment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

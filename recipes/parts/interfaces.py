@@ -8,7 +8,7 @@ raises MaybeDone, and a watch neither skips nor repeats a revision.
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
-from typing import TYPE_CHECKING, Protocol, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Refused, Unavailable
@@ -25,9 +25,7 @@ from coord.protocol.requests import (
     TxnOp,
     TxnReply,
 )
-
-if TYPE_CHECKING:
-    from coord.client.watch import WatchBatch
+lazy from coord.client.watch import WatchBatch
 
 
 class KeptLease(Protocol):
@@ -146,7 +144,7 @@ class UntilCompacted:
         return isinstance(error, Refused) and error.code is ErrorCode.COMPACTED
 
 
-async def next_batch(watch: Following) -> "WatchBatch":
+async def next_batch(watch: Following) -> WatchBatch:
     """Return the next batch of a watch.
 
     Raises:

@@ -2,14 +2,11 @@
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable
-from typing import Generic, TypeVar
 
 from coord.protocol.model import Event, KeyValue
 
-T = TypeVar("T")
 
-
-class Listing(Generic[T]):
+class Listing[T]:
     """Items that are read from keys.
 
     Args:

@@ -54,6 +54,6 @@ def _source_digest() -> str:
     # In a checkout, `transport` is a symbolic link, which rglob does not enter.
     folders = (package, package / "transport", Path(__file__).parents[1])
     digest = blake2b(digest_size=8)
-    for path in sorted({path for folder in folders for path in folder.rglob("*.py")}):
+    for path in sorted({*folder.rglob("*.py") for folder in folders}):
         digest.update(path.read_bytes())
     return digest.hexdigest()

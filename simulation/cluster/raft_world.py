@@ -65,7 +65,7 @@ class RaftProcess:
     """A node with consensus only; it applies entries by hashing them."""
 
     def __init__(
-        self, number: int, nodes: int, ports: Ports, checks: RaftChecks, pace: "Pace"
+        self, number: int, nodes: int, ports: Ports, checks: RaftChecks, pace: Pace
     ) -> None:
         recovered = ports.storage.recovered
         meta = recovered.snapshot or SnapshotMeta(0, 0, _first_list(nodes))

@@ -24,7 +24,7 @@ class _NumberedTask(asyncio.Task[Any]):
         self,
         coro: Coroutine[Any, Any, Any],
         *,
-        loop: "VirtualLoop",
+        loop: VirtualLoop,
         context: Context | None = None,
     ) -> None:
         self._number = loop.next_number()
@@ -40,7 +40,7 @@ class _NumberedTask(asyncio.Task[Any]):
 class _NumberedFuture(asyncio.Future[Any]):
     """Likewise."""
 
-    def __init__(self, *, loop: "VirtualLoop") -> None:
+    def __init__(self, *, loop: VirtualLoop) -> None:
         self._number = loop.next_number()
         super().__init__(loop=loop)
 

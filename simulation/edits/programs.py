@@ -38,7 +38,7 @@ class Statement:
     name: str = ""
     number: int = 0
     items: str = ""
-    body: list["Statement"] = Factory(list)
+    body: list[Statement] = Factory(list)
     key: str = ""
     mark: str = ""
 

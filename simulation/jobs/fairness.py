@@ -102,7 +102,7 @@ class _Run:
     async def _disturb(self) -> None:
         rng = self._rng
         way = self._rng.random()
-        waiting = [job for jobs in self.rules.waiting.values() for job in jobs]
+        waiting = [*jobs for jobs in self.rules.waiting.values()]
         if way < 0.3 and waiting:
             job_id = rng.choice(waiting)
             await self._jobs.cancel(job_id)

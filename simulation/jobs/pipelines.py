@@ -223,7 +223,7 @@ def read_pipelines(
     *,
     may_overlap: bool = False,
     began: _Began | None = None,
-) -> "PipelineLog":
+) -> PipelineLog:
     """Return the pipelines in the log; those of a schedule must not overlap unless they may.
 
     `began` has the revision at which each job last began on each worker, where that is known.

@@ -5,7 +5,7 @@ Only those may go without a record.
 
 from collections.abc import Awaitable, Sequence
 from copy import copy
-from typing import TypeVar, cast
+from typing import cast
 
 from attrs import define, evolve
 
@@ -15,8 +15,6 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.store import JobStore
 from simulation.recipes.actor import Actor
-
-T = TypeVar("T")
 
 
 @define
@@ -47,7 +45,7 @@ class _Spy:
             self._actor.journal.refused_purges.update(keys)
         return await self._observed(self._actor.client.txn(compare, success, failure))
 
-    async def _observed(self, request: Awaitable[T]) -> T:
+    async def _observed[T](self, request: Awaitable[T]) -> T:
         try:
             return await request
         except CoordError as error:

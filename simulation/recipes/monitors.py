@@ -89,9 +89,7 @@ def check_sightings(told: Observations) -> dict[str, int]:
             expected = expected[: len(watched.sightings)]
         if watched.sightings != expected:
             raise Violation(f"monitor: got {watched.sightings}, expected {expected}")
-    reported = [
-        reported_change for watched in told.journal.watched for reported_change in watched.sightings
-    ]
+    reported = [*watched.sightings for watched in told.journal.watched]
     return {
         **{
             f"monitor: {kind.value}": sum(

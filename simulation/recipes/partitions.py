@@ -105,7 +105,7 @@ def check_division(told: Observations) -> dict[str, int]:
     items = {life.key.removeprefix(ITEMS).decode() for life in key_lifetimes(told.events, ITEMS)
              if life.end == FOREVER}  # fmt: skip
     shares = told.journal.shares
-    held = [item for share in shares.values() for item in share]
+    held = [*share for share in shares.values()]
     if sorted(held) != sorted(items):
         raise Violation(f"division: {sorted(items)} are held as {shares}")
     even = -(-len(items) // max(1, len(shares)))

@@ -86,7 +86,7 @@ class Player:
     @property
     def sessions(self) -> list[SessionRecord]:
         """Every session of its processes."""
-        return [session for process in self._processes for session in process.sessions]
+        return [*process.sessions for process in self._processes]
 
     def start(self) -> None:
         """Start the process, and schedule its faults."""

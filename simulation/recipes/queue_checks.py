@@ -35,7 +35,7 @@ class QueueLog:
     redelivered: int = 0
 
     @classmethod
-    def of(cls, events: Events, prefix: bytes, has_names: bool = False) -> "QueueLog":
+    def of(cls, events: Events, prefix: bytes, has_names: bool = False) -> QueueLog:
         """Follow every item through the log.
 
         Raises:

@@ -133,11 +133,7 @@ class RecipeWorld(World):
                 self._process,
                 addresses,
                 self._behaviour,
-                [
-                    program
-                    for part in self.parts
-                    for program in part.draw(rng, is_first=number == 1)
-                ],
+                [*part.draw(rng, is_first=number == 1) for part in self.parts],
                 self.journal,
                 self,
             )

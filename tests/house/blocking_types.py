@@ -9,7 +9,6 @@ import ast
 import builtins
 import importlib
 import inspect
-import re
 import subprocess
 import sys
 import typing
@@ -34,7 +33,7 @@ FUNCTIONS = {
     "coord.recipes": """
 def face(recipe: type) -> Callable[..., BlockingProxy]: ...
 
-def transact(
+def transact[T](
     client: Client,
     work: Callable[[Transaction], T],
     isolation: Isolation = ...,
@@ -54,7 +53,6 @@ class Stub:
     def __init__(self, package: str, homes: Mapping[str, str]) -> None:
         self._package = package
         self._imports: dict[str, tuple[str, str]] = {}
-        self._variables: set[str] = set()
         self._made = {getattr(importlib.import_module(f"{package}.{home}"), name)
                       for name, home in homes.items()}  # fmt: skip
         self._faces = sorted(self._made, key=lambda kind: str(kind.__name__))
@@ -63,12 +61,11 @@ class Stub:
         """Return the stub as it is before it is formatted."""
         if self._package == "coord.recipes":
             for module, name in (
-                ("collections.abc", "Callable"), ("typing", "TypeVar"), (FACE, "BlockingProxy"),
+                ("collections.abc", "Callable"), (FACE, "BlockingProxy"),
                 ("coord.recipes.balancer", "Balancer"),
                 (BLOCKING, "Client"), ("coord.recipes.stm", "Isolation"),
             ):  # fmt: skip
                 self.use(module, name)
-            self._variables.add("T")  # for `transact`
             self.face_of(importlib.import_module("coord.recipes.stm").Transaction)
         # Grows while it is walked: what a method returns may have a face too.
         classes = [_ClassStub(self, kind, made=kind in self._made).text() for kind in self._faces]
@@ -78,19 +75,15 @@ class Stub:
             else f"from {module} import {name}"
             for local, (module, name) in sorted(self._imports.items())
         ]
-        variables = "\n".join(f'{name} = TypeVar("{name}")' for name in sorted(self._variables))
         functions = FUNCTIONS[self._package]
         head = '"""Made by `make api` from the classes behind the faces; not to be edited."""'
         return "\n\n".join(
-            (head, "\n".join(("import builtins", *imports)), variables, *sorted(classes), functions)
+            (head, "\n".join(("import builtins", *imports)), *sorted(classes), functions)
         )
 
     def use(self, module: str, name: str) -> str:
         """Import a name, and return what it is called here."""
         if name == "builtins":  # the stub imports it anyway
-            return name
-        if isinstance(getattr(importlib.import_module(module), name), typing.TypeVar):
-            self._variables.add(name)
             return name
         local = name
         if name in {kind.__name__ for kind in self._faces}:
@@ -198,7 +191,8 @@ class _ClassStub:
             parts.append(f"{each.arg}: {self._taken(source, each.annotation)}{end}")
         if given.kwarg:
             parts.append(f"**{given.kwarg.arg}: {self._taken(source, given.kwarg.annotation)}")
-        return f"    def {node.name}({', '.join(parts)}) -> {returns}:\n        {body}"
+        variables = f"[{', '.join(map(ast.unparse, node.type_params))}]" if node.type_params else ""
+        return f"    def {node.name}{variables}({', '.join(parts)}) -> {returns}:\n        {body}"
 
     def _taken(self, source: "_Source", annotation: ast.expr | None) -> str:
         """Return the type of an argument: faces are handed on as what they stand for."""
@@ -252,6 +246,8 @@ class _Names(ast.NodeTransformer):
         return self.visit(node.left) if is_job_space else self.generic_visit(node)
 
     def visit_Name(self, node: ast.Name) -> ast.expr:
+        if node.id in self._source.type_variables:
+            return node
         if node.id not in self._source.origins:
             assert hasattr(builtins, node.id), f"{self._source.name}: whose is {node.id}?"
             # In a class that has a method `list` that is what `list` means.
@@ -283,6 +279,9 @@ class _Source:
         module = importlib.import_module(name)
         tree = ast.parse(inspect.getsource(module))
         self.classes = {node.name: node for node in tree.body if isinstance(node, ast.ClassDef)}
+        self.type_variables = {
+            each.name for each in ast.walk(tree) if isinstance(each, ast.TypeVar)
+        }
         own = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
         self.origins = {each: (name, each) for each in (own & set(vars(module))) | {*self.classes}}
         for node in ast.walk(tree):
@@ -322,8 +321,7 @@ def _summary(kind: type) -> str:
 
 def stub(path: Path) -> str:
     """Return what a stub has to be."""
-    # Without an underscore, the type variable would count as a name of the module.
-    return tidied(re.sub(r"\bT\b", "_T", Stub(*STUBS[path]).text()), path)
+    return tidied(Stub(*STUBS[path]).text(), path)
 
 
 def tidied(text: str, path: Path) -> str:

@@ -44,9 +44,20 @@ def test_an_upward_import_would_be_found(graph) -> None:
     assert closes_a_circle(graph, "coord.workers.app.django_setup", "coord.django.other_apps")
 
 
-def test_no_contract_excuses_an_import_within_coord() -> None:
-    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
-    excused = [
-        line for contract in settings["contracts"] for line in contract.get("ignored_imports", ())
-    ]
-    assert [line for line in excused if "-> coord" in line] == []
+def test_the_contracts_see_lazy_imports(graph) -> None:
+    (found,) = graph.get_import_details(
+        importer="coord.workers.app.stores", imported="coord.workers.flows.store"
+    )
+    assert found["line_contents"].startswith("lazy ")
+
+
+def test_each_excused_import_is_lazy_and_has_its_reason(graph) -> None:
+    text = (ROOT / "pyproject.toml").read_text()
+    contracts = tomllib.loads(text)["tool"]["importlinter"]["contracts"]
+    excused = {line for contract in contracts for line in contract.get("ignored_imports", ())}
+    assert excused
+    for line in excused - {"coord.transport.* -> zmq"}:
+        assert re.search(rf'^ +# .+\n +"{line}",', text, re.MULTILINE), f"no reason for {line}"
+        importer, imported = line.split(" -> ")
+        for found in graph.get_import_details(importer=importer, imported=imported):
+            assert found["line_contents"].startswith("lazy ")

@@ -11,7 +11,7 @@ import pytest
 
 from coord.recipes import blocking
 from tests.house.blocking_types import ROOT, STUBS
-from tests.house.test_public_api import FACES, LAZY, stub_path
+from tests.house.test_public_api import FACES, LAZY
 
 
 def public_module(name: str) -> ModuleType:
@@ -33,12 +33,10 @@ def test_dir_and_help_show_every_public_name(name: str) -> None:
     text = pydoc.plain(pydoc.render_doc(module))
     shown = [each for each in module.__all__ if not inspect.ismodule(getattr(module, each))]
     assert [each for each in shown if each not in text] == []
-    assert "lazy_names" not in dir(module)
+    assert "public_dir" not in dir(module)
 
 
-@pytest.mark.parametrize(
-    "path", [*STUBS, *map(stub_path, LAZY)], ids=lambda path: "/".join(path.parts[-2:])
-)
+@pytest.mark.parametrize("path", STUBS, ids=lambda path: "/".join(path.parts[-2:]))
 def test_every_name_in_a_stub_exists_at_run_time(path: Path) -> None:
     parts = path.relative_to(ROOT).with_suffix("").parts
     module = public_module("coord." + ".".join(p for p in parts if p not in ("coord", "__init__")))

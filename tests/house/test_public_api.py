@@ -10,7 +10,6 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import click
 import pytest
@@ -22,7 +21,7 @@ from coord.store.snapshots import blocks
 from coord.transport import framing
 from coord.wal import identity, origin, segment, snapshot, watermark
 from coord.workers.console.routes import ROUTES
-from tests.house.blocking_types import ROOT, tidied, write_stubs
+from tests.house.blocking_types import ROOT, write_stubs
 from tests.house.test_job_options import write_options
 from tests.house.test_state_diagram import write_diagram
 
@@ -49,7 +48,7 @@ LAZY = (
     "coord.workers.gates",
     "coord.workers.pipelines",
 )
-"""Packages that import their names on first use; type checkers read a stub."""
+"""Packages that import their names on first use."""
 PINNED = ROOT / "docs" / "public.txt"
 FORMATS = {
     "identity": identity.FORMAT_VERSION,
@@ -143,28 +142,6 @@ def test_every_public_name_is_there_and_explains_itself(name: str) -> None:
         assert inspect.getdoc(found), f"{name} has no docstring"
 
 
-def stub_path(package: str) -> Path:
-    return ROOT.joinpath(*package.split("."), "__init__.pyi").resolve()
-
-
-def lazy_stub(package: str) -> str:
-    """Return the stub of a package: the imports that its call of `lazy_names` stands for."""
-    tree = ast.parse(stub_path(package).with_suffix(".py").read_text())
-    (table,) = (node for node in ast.walk(tree) if isinstance(node, ast.Dict))
-    imports = [
-        f"from {module} import {name} as {name}\n"
-        for module, names in ast.literal_eval(table).items()
-        for name in names.split()
-    ]
-    head = '"""For type checkers; written by `make api` from the list in `__init__.py`."""\n\n'
-    return tidied(head + "".join(imports), stub_path(package))
-
-
-@pytest.mark.parametrize("package", LAZY)
-def test_type_checkers_see_the_names_that_are_imported_when_used(package: str) -> None:
-    assert stub_path(package).read_text() == lazy_stub(package), "run `make api`"
-
-
 def test_importing_everything_starts_nothing_and_reads_no_settings() -> None:
     script = """
 import os, pkgutil, sys, threading
@@ -216,7 +193,7 @@ _COMMAND = "from coord.cli import main; main(['{}', '--help'], standalone_mode=F
 def test_processes_start_without_the_slow_imports_that_they_do_not_need(
     program: str, forbidden: str
 ) -> None:
-    """Import such a module in the function that needs it, and log with `LazyLog`."""
+    """Mark the import of such a module as `lazy`. An annotation of a field also resolves it."""
     script = f"import sys; {program}; print(*sys.modules, file=sys.stderr)"
     done = subprocess.run(
         [sys.executable, "-c", script], capture_output=True, text=True, check=True
@@ -228,7 +205,7 @@ def test_processes_start_without_the_slow_imports_that_they_do_not_need(
 
 def test_child_preloads_the_modules_that_handles_import_lazily() -> None:
     late = {
-        line.split()[1]
+        line.split()[2]
         for name in (
             "functions/handle",
             "functions/function",
@@ -236,7 +213,7 @@ def test_child_preloads_the_modules_that_handles_import_lazily() -> None:
             "app/connections",
         )
         for line in (ROOT / f"workers/{name}.py").read_text().splitlines()
-        if re.match(r" +from coord\.", line)
+        if re.match(r"lazy from coord\.(?!django)", line)
     }
     script = "import sys, coord.workers.child.__main__; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True).split()
@@ -259,6 +236,4 @@ if __name__ == "__main__":
     write_options()
     write_diagram()
     write_stubs()
-    for name in LAZY:
-        stub_path(name).write_text(lazy_stub(name))
     PINNED.write_text("\n".join(public_lines()) + "\n")

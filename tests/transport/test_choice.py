@@ -33,7 +33,7 @@ def test_clients_and_nodes_follow_the_variable(monkeypatch, written, prefix):
 
 
 def test_without_epoll_and_kqueue_only_libzmq_is_possible(monkeypatch):
-    monkeypatch.setattr("coord.transport.zmtp_channel.is_possible", lambda: False)
+    monkeypatch.setattr("coord.transport.choice.is_possible", lambda: False)
     monkeypatch.delenv("COORD_TRANSPORT", raising=False)
     assert chosen_transport() == "libzmq"
     monkeypatch.setenv("COORD_TRANSPORT", "native")

@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable, Iterator
 from itertools import count
 from pathlib import Path
-from typing import TypeAlias
 
 import pytest
 import zmq
@@ -19,7 +18,7 @@ from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 
-Socket: TypeAlias = "zmq.Socket[bytes]"
+type Socket = zmq.Socket[bytes]
 SETTINGS = LinkSettings(
     heartbeat_ms=20, heartbeat_timeout_ms=500, reconnect_ms=10, reconnect_ms_max=50
 )

@@ -58,11 +58,11 @@ class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
         """The extent without the number of effects."""
         return self.extent[:1] + self.extent[2:]
 
-    def adds_kinds_to(self, known: "Alert") -> bool:
+    def adds_kinds_to(self, known: Alert) -> bool:
         """Tell whether it has a kind of error that an earlier state is known to lack."""
         return bool(known.kinds) and not set(self.kinds).issubset(known.kinds)
 
-    def with_effects(self, subjects: Sequence[str], *, has_error: bool) -> "Alert":
+    def with_effects(self, subjects: Sequence[str], *, has_error: bool) -> Alert:
         """Return the alert as the cause of some effects, given by their subjects."""
         if not subjects:
             return self

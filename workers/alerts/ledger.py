@@ -12,10 +12,10 @@ from itertools import islice
 from pathlib import Path
 
 import msgspec
-import structlog
 from msgspec.structs import replace
 
 from coord.client import ops
+from coord.process.event_log import EventLog
 from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
@@ -26,7 +26,7 @@ from coord.workers.jobs.keys import Places
 
 _WRITTEN_AT_ONCE = 100
 
-log = structlog.get_logger("alerts")
+log = EventLog("alerts")
 
 
 class Ledger:
@@ -68,7 +68,7 @@ class Ledger:
     async def save(self, client: SessionStore) -> None:
         """Store the unsaved updates."""
         while names := list(islice(self._unsaved, _WRITTEN_AT_ONCE)):
-            await client.txn(success=[op for name in names for op in self._build_writes(name)])
+            await client.txn(success=[*self._build_writes(name) for name in names])
             for name in names:
                 del self._unsaved[name]
 

@@ -7,10 +7,10 @@ from contextlib import AbstractAsyncContextManager, contextmanager
 from pathlib import Path
 from typing import NoReturn
 
-import structlog
 from attrs import evolve, field, frozen
 
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.workers.alerts.changes import Change, find_changes, find_open_alerts, mark_sent
 from coord.workers.alerts.check import Check, run_check
 from coord.workers.alerts.debounce import Debouncer, Streaks
@@ -28,7 +28,7 @@ from coord.workers.jobs.store import JobStore
 
 BUSY_SHARE_MAX = 0.25  # checks of a very large space become less frequent
 
-log = structlog.get_logger("alerts")
+log = EventLog("alerts")
 
 
 @frozen

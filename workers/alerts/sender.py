@@ -4,10 +4,10 @@ import asyncio
 import secrets
 from collections.abc import AsyncIterator, Mapping, Sequence
 
-import structlog
 from attrs import evolve
 from msgspec.structs import replace
 
+from coord.process.event_log import EventLog
 from coord.workers.alerts.alert import Alert
 from coord.workers.alerts.changes import Change, Status
 from coord.workers.alerts.message import Message, Origin, by_urgency, compose, shorter_forms
@@ -19,7 +19,7 @@ INCIDENTS_PER_CHECK = 20  # pagers limit the rate of requests; the rest follows 
 FAILURES_LIKE_REJECTION = 4  # not every service says that an error is permanent
 SAMPLE_OPEN_S = 10.0  # a pager processes requests later, and not always in order
 
-log = structlog.get_logger("alerts")
+log = EventLog("alerts")
 
 
 class Sender:

@@ -38,7 +38,7 @@ def combine_series(check: Check, known: Mapping[str, Alert]) -> dict[str, Alert]
         alerts |= {name: replace(check.alerts[name], series="") for name in separate}
         if combined := [name for name in names if name not in separate]:
             cause = _combine(check, combined)
-            affected = [effect for name in names for effect in effects[check.alerts[name].about]]
+            affected = [*effects[check.alerts[name].about] for name in names]
             alerts |= {name: replace(alerts[name], cause=cause.about) for name in affected}
             # Each change of severity pages, and the next failure would raise it again.
             if leader in known and known[leader].severity == "error":
@@ -74,5 +74,5 @@ def _combine(check: Check, names: Sequence[str]) -> Alert:
         summary=summary,
         extent=(len(runs), 0, retries, failed_unix_ms),
         expires_unix_ms=min(filter(None, (run.expires_unix_ms for run in runs)), default=0),
-        kinds=limit_kinds(kind for run in runs for kind in run.kinds),
+        kinds=limit_kinds(*run.kinds for run in runs),
     )

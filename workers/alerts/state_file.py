@@ -7,13 +7,13 @@ import asyncio
 from pathlib import Path
 
 import msgspec
-import structlog
 
 from coord.process.atomic_files import replacing
+from coord.process.event_log import EventLog
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.alerts.records import Updates
 
-log = structlog.get_logger("alerts")
+log = EventLog("alerts")
 
 
 class StateFile:

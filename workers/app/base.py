@@ -27,7 +27,6 @@ from typing import (
     Any,
     ClassVar,
     Self,
-    TypeVar,
     Unpack,
     cast,
 )
@@ -70,12 +69,9 @@ from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
 from coord.workers.jobs.queries.queue_patterns import check_queue_or_pattern
-
-if TYPE_CHECKING:
-    from coord.testing.local import LocalCluster
-    from coord.workers.jobs.store import JobStore
-
-R = TypeVar("R")
+lazy from coord import aio
+lazy from coord.testing.local import LocalCluster
+lazy from coord.workers.jobs.store import JobStore
 
 
 def _is_called_by_coord() -> bool:
@@ -238,9 +234,7 @@ class AppBase:
         if self._outbox_queues is not None or not self.strict:
             return self._outbox_queues
         declared_queues = (job.default_options.queue for job in self._jobs.values())
-        extra_queues = (
-            queue for queues in (self._further_queues or {}).values() for queue in queues
-        )
+        extra_queues = (*queues for queues in (self._further_queues or {}).values())
         return tuple(dict.fromkeys((*declared_queues, *extra_queues)))
 
     @outbox_queues.setter
@@ -270,13 +264,13 @@ class AppBase:
         """Add hooks inside the existing ones. They also apply to functions declared earlier."""
         self._hooks += checked_hooks(hooks)
 
-    async def store(self) -> "JobStore":
+    async def store(self) -> JobStore:
         """Return the job store for the running event loop."""
         is_for_body = body_here.get() is not None and not _is_called_by_coord()
         store = await self._connections.store()
         return cast("JobStore", GuardedStore(store)) if is_for_body else store
 
-    def wait(self, work: Coroutine[Any, Any, R]) -> R:
+    def wait[R](self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine in the application's background thread and wait for its result."""
         # The background thread may inherit this context, but never runs a durable function's body.
         reset_token = body_here.set(None)
@@ -384,9 +378,7 @@ class AppBase:
         uses_embedded = not endpoints_to_connect(self._endpoints or None, os.environ)
         if uses_embedded and (warning := claim_space(self.places.space, self._declared_in)):
             logging.getLogger("coord.workers").warning(warning)
-        from coord.aio import connect  # not before it is needed: it is slow to import
-
-        return connect(self._endpoints, read_from=self._read_from, **self._access)
+        return aio.connect(self._endpoints, read_from=self._read_from, **self._access)
 
 
 def _is_django_testing() -> bool:
@@ -399,9 +391,7 @@ def _store_for_django_tests() -> AbstractAsyncContextManager[JobClient]:
 
 
 @functools.cache
-def _cluster_for_django_tests() -> "LocalCluster":
-    from coord.testing.local import LocalCluster
-
+def _cluster_for_django_tests() -> LocalCluster:
     logging.getLogger("coord.workers").warning(
         "a test uses coord outside of a Kit, so its jobs go to an in-memory store and never run"
     )
@@ -417,12 +407,8 @@ def _normalize_endpoints(endpoints: str | Iterable[str] | None) -> str | tuple[s
 def _check_connection(endpoints: object, access: Iterable[str]) -> None:
     """Reject unknown options, and `endpoints` that are an application name or a broker URL."""
     if unknown := [name for name in access if name not in Access.__annotations__]:
-        from coord.aio import connect
-
-        functions = (AppBase.__init__, connect)
-        valid_names = [
-            name for function in functions for name in inspect.signature(function).parameters
-        ]
+        functions = (AppBase.__init__, aio.connect)
+        valid_names = [*inspect.signature(function).parameters for function in functions]
         valid_names = [
             name
             for name in (*valid_names, *Access.__annotations__)

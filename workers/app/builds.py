@@ -9,7 +9,9 @@ import os
 import weakref
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Unpack, cast
+from typing import Any, Unpack, cast
+lazy import shutil
+lazy import tempfile
 
 from coord.errors import Misuse
 from coord.workers.app.base import _is_django_testing
@@ -19,12 +21,19 @@ from coord.workers.functions.function import JobType
 from coord.workers.functions.hints import signature_of
 from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import BUILD_UNIQUE
-
-if TYPE_CHECKING:
-    from coord.client.blocking import Client
-    from coord.recipes import BlobStore, BuildView, blocking
-    from coord.workers.builds.job_versions import JobVersions
-    from coord.workers.jobs.store import JobStore
+lazy from coord.client import ops
+lazy from coord.client.blocking import Client
+lazy from coord.client.concurrency.callbacks import check_callback
+lazy from coord.recipes import blocking
+lazy from coord.recipes.blobs import BlobStore
+lazy from coord.recipes.blocking_proxy import wrap
+lazy from coord.recipes.builds.builder import Builder
+lazy from coord.recipes.builds.targets import checked_target
+lazy from coord.recipes.builds.view import BuildView
+lazy from coord.workers.builds.attempt import BuildAttempt
+lazy from coord.workers.builds.job_versions import JobVersions
+lazy from coord.workers.builds.scratch import scratch_folder
+lazy from coord.workers.jobs.store import JobStore
 
 Compute = Callable[[Context, Path], os.PathLike[str]]
 Load = Callable[[Path], Any]
@@ -38,7 +47,7 @@ class BuildJob(JobType[[], int | None]):
     """
 
     def __init__(
-        self, app: Registry, job: JobType[..., Any], compute: Compute, blobs: "BlobStore"
+        self, app: Registry, job: JobType[..., Any], compute: Compute, blobs: BlobStore
     ) -> None:
         options = job.default_options
         super().__init__(
@@ -50,7 +59,7 @@ class BuildJob(JobType[[], int | None]):
 
     def follow(
         self, *, into: str | os.PathLike[str], load: Load | None = None, name: str = ""
-    ) -> "blocking.BuildView":
+    ) -> blocking.BuildView:
         """Create a view of the newest version that this process can load, for a `with` block.
 
         Entering the block does not wait for a version, and also succeeds during an outage. The view
@@ -64,9 +73,6 @@ class BuildJob(JobType[[], int | None]):
         Raises:
             Misuse, OSError: `into` cannot be written, or `load` is not a plain function.
         """
-        from coord.client.blocking import Client
-        from coord.recipes.blocking_proxy import wrap
-
         app = self._registry
         connections = app._connections
         if not (app._is_borrowed or _is_django_testing()) and connections._connect == app._connect:
@@ -81,7 +87,7 @@ class BuildJob(JobType[[], int | None]):
 
     async def follow_async(
         self, *, into: str | os.PathLike[str], load: Load | None = None, name: str = ""
-    ) -> "BuildView":
+    ) -> BuildView:
         """Like `follow`, for an `async with` block. This view does not survive a fork."""
         return self._make_view(await self._registry.store(), into, load, name)
 
@@ -101,40 +107,26 @@ class BuildJob(JobType[[], int | None]):
             Undecodable, StorageUnavailable: its data cannot be read. Nothing was changed.
             Contended: another version was published meanwhile. Nothing was changed.
         """
-        from coord.client import ops
-
         refuse_in_body("roll_back")
         ops.natural(to=to)
         versions = self._versions(await self._registry.store())
         return (await versions.roll_back(to)).version
 
-    def _versions(self, jobs: "JobStore") -> "JobVersions":
+    def _versions(self, jobs: JobStore) -> JobVersions:
         """Return the build's version store; in the test kit, it uses a temporary folder."""
-        from coord.workers.builds.job_versions import JobVersions
-
         blobs = self._test_blobs if self._registry._is_borrowed else self._blobs
         return JobVersions(jobs, self.name, blobs, self.enqueue_async)
 
     @functools.cached_property
-    def _test_blobs(self) -> "BlobStore":
+    def _test_blobs(self) -> BlobStore:
         """A temporary store for the test kit, whose builders would delete the real versions."""
-        import shutil
-        import tempfile
-
-        from coord.recipes.blobs import BlobStore
-
         folder = tempfile.mkdtemp(prefix="coord-kit-")
         weakref.finalize(self, shutil.rmtree, folder, ignore_errors=True)
         return BlobStore(folder, create=True)
 
     def _make_view(
-        self, jobs: "JobStore", into: str | os.PathLike[str], load: Load | None, name: str
-    ) -> "BuildView":
-        from coord.client.concurrency.callbacks import check_callback
-        from coord.recipes.builds.builder import Builder
-        from coord.recipes.builds.targets import checked_target
-        from coord.recipes.builds.view import BuildView
-
+        self, jobs: JobStore, into: str | os.PathLike[str], load: Load | None, name: str
+    ) -> BuildView:
         check_callback("load", load)
         target = checked_target(into).absolute()
         versions = self._versions(jobs)
@@ -144,9 +136,6 @@ class BuildJob(JobType[[], int | None]):
 
     def _run(self, context: Context) -> int:
         """Run one attempt: get elected, compute, publish, and return the version number."""
-        from coord.workers.builds.attempt import BuildAttempt
-        from coord.workers.builds.scratch import scratch_folder
-
         app = self._registry
         attempt = app.wait(BuildAttempt.begin(self._versions(app.wait(app.store())), context))
         with scratch_folder() as folder:
@@ -163,7 +152,7 @@ class Builds(Registry):
     def build(
         self,
         *,
-        blobs: "str | os.PathLike[str] | BlobStore",
+        blobs: str | os.PathLike[str] | BlobStore,
         name: str | None = None,
         **options: Unpack[OptionChanges],
     ) -> Callable[[Compute], BuildJob]:
@@ -183,8 +172,6 @@ class Builds(Registry):
         Raises:
             Misuse: as for `job`; or the function is async, or does not take those two arguments.
         """
-        from coord.recipes.blobs import BlobStore
-
         store = blobs if isinstance(blobs, BlobStore) else BlobStore(blobs, file_mode=0o644)
         options.setdefault("unique", BUILD_UNIQUE)
 

@@ -18,9 +18,7 @@ from contextlib import (
     AsyncExitStack,
 )
 from typing import (
-    TYPE_CHECKING,
     Any,
-    TypeVar,
     cast,
 )
 
@@ -34,12 +32,9 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.functions.context import body_here
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
+lazy from coord.workers.jobs.operations.signals import Seal
+lazy from coord.workers.jobs.store import JobStore
 
-if TYPE_CHECKING:
-    from coord.workers.jobs.operations.signals import Seal
-    from coord.workers.jobs.store import JobStore
-
-R = TypeVar("R")
 Connect = Callable[[], AbstractAsyncContextManager[JobClient]]
 
 
@@ -47,7 +42,7 @@ Connect = Callable[[], AbstractAsyncContextManager[JobClient]]
 class _Connected:
     """A connected client, and the generator that closes it."""
 
-    store: "JobStore"
+    store: "JobStore"  # noqa: UP037  # stays lazy
     lifetime: AsyncGenerator[JobClient]
 
 
@@ -55,7 +50,7 @@ class Connections:
     """The clients of one application in one process."""
 
     def __init__(
-        self, connect: Connect, places: Places, timer: Timer, seal: "Seal | None" = None
+        self, connect: Connect, places: Places, timer: Timer, seal: Seal | None = None
     ) -> None:
         self._seal = seal
         self._connect = connect
@@ -66,7 +61,7 @@ class Connections:
         self._portal: Portal | None = None
         self._portal_lock = threading.Lock()
 
-    async def store(self) -> "JobStore":
+    async def store(self) -> JobStore:
         """Return the job store of the running event loop; connects it on first use.
 
         Raises:
@@ -96,13 +91,11 @@ class Connections:
                 del self._by_loop[loop]
             raise
 
-    def store_on(self, client: JobClient) -> "JobStore":
+    def store_on(self, client: JobClient) -> JobStore:
         """Return the application's job store on a client."""
-        from coord.workers.jobs.store import JobStore  # late, like the client
-
         return JobStore(client, self._places, self._timer, seal=self._seal)
 
-    def wait(self, work: Coroutine[Any, Any, R]) -> R:
+    def wait[R](self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine on the application's own thread and wait for its result."""
         try:
             portal = self.portal

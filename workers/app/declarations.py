@@ -8,7 +8,7 @@ to the cluster.
 import logging
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
+from typing import Any, Unpack, overload
 from zoneinfo import ZoneInfo
 
 from attrs import evolve, frozen
@@ -28,19 +28,22 @@ from coord.workers.functions.lazy import lazy
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
 from coord.workers.schedules.setting_types import ScheduleSettings
+lazy from coord.workers.declarations.owners import Owner
+lazy from coord.workers.declarations.releases import Release, digest_of
+lazy from coord.workers.declarations.store import ManifestStore
+lazy from coord.workers.functions.catalog import Catalog
+lazy from coord.workers.gates.gate import Gate, check_gate
+lazy from coord.workers.jobs.interfaces import JobClient
+lazy from coord.workers.jobs.keys import Places
+lazy from coord.workers.limits.rule import Limit, check_rule_name, name_warnings
+lazy from coord.workers.limits.rule import check_rule as check_limit
+lazy from coord.workers.reconcile.kind import Definition
+lazy from coord.workers.reconcile.plan import Change
+lazy from coord.workers.schedules.checks import check_rule, check_schedule
 
-if TYPE_CHECKING:
-    from coord.workers.declarations.releases import Release
-    from coord.workers.declarations.store import ManifestStore
-    from coord.workers.gates.gate import Gate
-    from coord.workers.jobs.interfaces import JobClient
-    from coord.workers.jobs.keys import Places
-    from coord.workers.limits.rule import Limit
-    from coord.workers.reconcile.kind import Definition
-    from coord.workers.reconcile.plan import Change
-
-J = TypeVar("J", bound=JobType[..., Any])
-_DECORATING: Any = object()  # not None, which the mistaken `task.call(...)` of Django may return
+_DECORATING: Any = sentinel(
+    "_DECORATING"
+)  # not None, which the mistaken `task.call(...)` of Django may return
 
 
 @frozen
@@ -57,7 +60,7 @@ class Declarations(Schedules):
     """The methods of `App` that declare schedules, gates and limits."""
 
     @overload
-    def periodic(
+    def periodic[J: JobType[..., Any]](
         self,
         when: When,
         *,
@@ -77,7 +80,7 @@ class Declarations(Schedules):
         **settings: Unpack[ScheduleSettings],
     ) -> None: ...
 
-    def periodic(
+    def periodic[J: JobType[..., Any]](
         self,
         when: When,
         call: Call[Any] | JobType[..., Any] | Pipeline = _DECORATING,
@@ -103,9 +106,6 @@ class Declarations(Schedules):
             Misuse: the schedule is invalid, its name is declared already, or the calling module
                 neither creates the application nor is in its `include`.
         """
-        from coord.workers.functions.catalog import Catalog  # late, as in `Stores`
-        from coord.workers.schedules.checks import check_rule, check_schedule
-
         rule = rule_of(when, str(zone))
         check_rule(rule)
 
@@ -134,18 +134,16 @@ class Declarations(Schedules):
         declare(call)
         return None
 
-    def declare_gate(self, gate: "Gate") -> None:
+    def declare_gate(self, gate: Gate) -> None:
         """Declare a gate. Workers store it when they start; see `periodic`.
 
         Raises:
             Misuse: the gate is invalid, or its name is declared already.
         """
-        from coord.workers.gates.gate import check_gate
-
         check_gate(gate)
         self._declare("gate", gate.name, gate)
 
-    def declare_limit(self, name: str, rule: "Limit") -> None:
+    def declare_limit(self, name: str, rule: Limit) -> None:
         """Declare a limit. Workers store it when they start; see `periodic`.
 
         To limit each customer separately, give the jobs `limits=["customer.{customer}"]`, and
@@ -154,9 +152,7 @@ class Declarations(Schedules):
         Raises:
             Misuse: the name or the rule is invalid, or the name is declared already.
         """
-        from coord.workers.limits.rule import check_rule, check_rule_name, name_warnings
-
-        self._declare("limit", check_rule_name(name), check_rule(rule))
+        self._declare("limit", check_rule_name(name), check_limit(rule))
         for warning in name_warnings(name):
             message = f"limit {name!r:.200}: {warning}"
             if any(name in job.default_options.limits for job in self._jobs.values()):
@@ -258,23 +254,16 @@ class Declarations(Schedules):
         source = f"app.{self._name}"
         if not self._declared:
             return source, ""
-        from coord.workers.declarations.releases import digest_of
-
         return source, digest_of(
             source, {" ".join(key): declaration for key, declaration in self._declared.items()}
         )
 
-    def _release_in(self, client: "JobClient", places: "Places") -> "Release":
+    def _release_in(self, client: JobClient, places: Places) -> Release:
         """Return this application as a release in a job space."""
-        from coord.workers.declarations.owners import Owner
-        from coord.workers.declarations.releases import Release
-
         return Release(client, places, *self._release, Owner.here(self._jobs, self._declared_in))
 
-    async def _definitions(self, manifests: "ManifestStore") -> list["Definition[Any]"]:
+    async def _definitions(self, manifests: ManifestStore) -> list[Definition[Any]]:
         """Convert the application's declarations to definitions that can be stored."""
-        from coord.workers.reconcile.kind import Definition
-
         definitions: list[Definition[Any]] = []
         for (kind, name), declaration in self._declared.items():
             if kind == "schedule":
@@ -288,14 +277,14 @@ class Declarations(Schedules):
         return definitions
 
     async def _build_periodic_definition(
-        self, manifests: "ManifestStore", name: str, periodic: Periodic
-    ) -> "Definition[Any]":
+        self, manifests: ManifestStore, name: str, periodic: Periodic
+    ) -> Definition[Any]:
         when = periodic.when
         call = periodic.call
         zone = periodic.zone
         return await self._definition(manifests, name, when, call, zone, **periodic.settings)
 
-    async def _store_declarations(self) -> list["Change"]:
+    async def _store_declarations(self) -> list[Change]:
         """Store the declarations immediately, even if workers run another release."""
         manifests = await self._manifests()
         client = (await self.store()).client

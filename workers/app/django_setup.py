@@ -25,16 +25,21 @@ from contextlib import (
 )
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
+
+lazy import django
+lazy from asgiref.sync import ThreadSensitiveContext, sync_to_async
+lazy from django.apps import apps
+lazy from django.db import connections, reset_queries
 
 from coord.errors import Misuse
-from coord.plugins import load
 from coord.workers.app.base import AppBase
 from coord.workers.app.mysql_writes import record_new_connections, recorder_of
 from coord.workers.functions.call import Call
 from coord.workers.functions.context import Context
 from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.functions.hooks import Hooks
+lazy from coord.django import other_apps
 
 LAUNCH = "COORD_DJANGO_LAUNCH"
 """The variable in which a management command passes on its `sys.path`, and how to run manage.py."""
@@ -49,9 +54,6 @@ def set_up_django() -> bool:
         _repeat_launch(**json.loads(launch))
     elif not os.environ.get("DJANGO_SETTINGS_MODULE") or not importlib.util.find_spec("django"):
         return False
-    import django
-    from django.apps import apps
-
     if not apps.loading:  # a second call would configure the logging again
         if os.environ.get("DJANGO_CONFIGURATION") and importlib.util.find_spec("configurations"):
             importlib.import_module("configurations.importer").install()
@@ -77,10 +79,10 @@ class TransactionSupport(Protocol):
 
 
 def find_transaction_support() -> TransactionSupport | None:
-    """Return the registered implementation; None if Django is not set up."""
+    """Return the implementation; None if Django is not set up."""
     registry = getattr(sys.modules.get("django.apps"), "apps", None)
     is_set_up = registry is not None and registry.apps_ready
-    return load("django transactions") if is_set_up else None
+    return cast("TransactionSupport", other_apps) if is_set_up else None
 
 
 def lacks_settings(error: Exception) -> bool:
@@ -154,8 +156,6 @@ def _around_function(context: Context, *, is_test: bool) -> Iterator[None]:
 @contextmanager
 def _around_thread() -> Iterator[None]:
     """Give a plain step of a coroutine its own connection; its thread serves other jobs next."""
-    from django.db import connections
-
     try:
         with _reject_open_transactions("step"):
             yield
@@ -164,8 +164,6 @@ def _around_thread() -> Iterator[None]:
 
 
 def _read_transaction_depths() -> dict[str, int]:
-    from django.db import connections
-
     return {
         connection.alias: _read_transaction_depth(connection)
         for connection in connections.all(initialized_only=True)
@@ -240,8 +238,6 @@ def _reject_open_transactions(block_kind: str) -> Iterator[None]:
     Raises:
         Misuse: the block has left a transaction open, and has not raised anything itself.
     """
-    from django.db import connections
-
     initial_depths = _read_transaction_depths()
     try:
         yield
@@ -278,8 +274,6 @@ def _roll_back(connection: Any, depth: int) -> bool:
 @asynccontextmanager
 async def _around_coroutine(*, is_test: bool) -> AsyncIterator[None]:
     """Give an async job its own connections, and reject transactions that it leaves open."""
-    from asgiref.sync import ThreadSensitiveContext, sync_to_async
-
     # As for a request under ASGI: the job's queries get their own thread and connection.
     async with ThreadSensitiveContext():
         if _list_pooled_aliases():
@@ -293,8 +287,6 @@ async def _around_coroutine(*, is_test: bool) -> AsyncIterator[None]:
 
 def _close_all(*, is_test: bool) -> list[str]:
     """Close this thread's connections; return the aliases that needed a rollback."""
-    from django.db import connections
-
     try:
         open_connections = connections.all(initialized_only=True)
         return [
@@ -308,8 +300,6 @@ def _close_all(*, is_test: bool) -> list[str]:
 
 def _prepare_connections() -> None:
     """Before a job, reset the query log and discard stale or broken connections."""
-    from django.db import connections, reset_queries
-
     reset_queries()
     _close_stale_connections()
     for connection in connections.all(initialized_only=True):
@@ -325,8 +315,6 @@ def _prepare_connections() -> None:
 
 def _check_pools() -> None:
     """Replace dead connections in Django's pools, which all threads share."""
-    from django.db import connections
-
     for alias in _list_pooled_aliases():
         connection = connections[alias]
         if (
@@ -336,16 +324,12 @@ def _check_pools() -> None:
 
 
 def _list_pooled_aliases() -> list[str]:
-    from django.db import connections
-
     return [
         alias for alias, settings in connections.settings.items() if settings["OPTIONS"].get("pool")
     ]
 
 
 def _close_stale_connections() -> None:
-    from django.db import connections
-
     for connection in connections.all(initialized_only=True):
         if not connection.in_atomic_block:  # a test's transaction can enclose the job
             connection.close_if_unusable_or_obsolete()

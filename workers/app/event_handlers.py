@@ -16,6 +16,7 @@ from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import STORED, refuse_field_names, resolve_options
 from coord.workers.jobs.job import PRIORITY_MAX
 from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent
+lazy from coord.workers.events.webhook import Webhook
 
 DELIVERY_ATTEMPTS = 25  # with the default backoff, more than two hours
 _SUPPORTED_OPTIONS = ("queue", "priority", "retry_for_ms", *STORED)
@@ -124,8 +125,6 @@ class EventHandlers(Registry):
         Raises:
             Misuse: as for `on_event`; or the URL or the secret is invalid, or the name is taken.
         """
-        from coord.workers.events.webhook import Webhook  # urllib is slow to import
-
         if name in self._jobs:
             detail = f"a job named {name!r} already exists; give this webhook another name="
             raise Misuse(detail)

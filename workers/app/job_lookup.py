@@ -9,6 +9,7 @@ from coord.workers.app.base import AppBase
 from coord.workers.functions.context import refuse_in_body
 from coord.workers.jobs.errors import NotRelayed, UnknownJob
 from coord.workers.jobs.job import JobId
+lazy from coord.workers.jobs.operations import ids
 
 ROW_WAIT_MS = 3_000  # a relay polls each second
 
@@ -27,8 +28,6 @@ async def resolve_id(app: AppBase, given: JobId | str, *, needs_job: bool) -> Jo
         UnknownJob: there is no such row, or the ID is malformed.
         Unavailable: the cluster cannot be read or, without `needs_job`, the table.
     """
-    from coord.workers.jobs.operations import ids  # late, so that declaring jobs is quick
-
     if isinstance(given, JobId) or not ids.is_row_id(given):
         return ids.parse_job_id(given)
     refuse_in_body("the lookup of an outbox row")

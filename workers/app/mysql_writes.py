@@ -9,6 +9,8 @@ from collections.abc import Callable
 from functools import cache, partial
 from typing import Any
 
+lazy from django.db.backends.signals import connection_created
+
 _COMMENTS = r"(?:\s|/\*.*?\*/|(?:--|#)[^\n]*)*+"
 _RETURNS_WRITTEN_ROWS = re.compile(rf"(?is){_COMMENTS}(INSERT|UPDATE|DELETE|REPLACE)\b")
 _SELECT = re.compile(rf"(?is){_COMMENTS}\(*SELECT\b")
@@ -72,8 +74,6 @@ def recorder_of(connection: Any) -> WriteRecorder:
 @cache
 def record_new_connections() -> None:
     """Install a recorder in each MySQL connection that opens from now on."""
-    from django.db.backends.signals import connection_created
-
     connection_created.connect(_on_connected)
 
 

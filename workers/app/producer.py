@@ -16,9 +16,7 @@ from contextlib import (
     aclosing,
 )
 from typing import (
-    TYPE_CHECKING,
     Any,
-    TypeVar,
     cast,
 )
 
@@ -54,12 +52,12 @@ from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import NotRelayed
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE, SCHEDULED_CALLER
 from coord.workers.jobs.job import JobId
-
-if TYPE_CHECKING:
-    from coord.workers.jobs.store import JobStore
-    from coord.workers.worker_registry import WorkerEntry
-
-R = TypeVar("R")
+lazy from coord.workers.flows.foreseen_waits import signal_names
+lazy from coord.workers.flows.plaintext import find_if_allowed
+lazy from coord.workers.jobs.operations.ids import resolved
+lazy from coord.workers.jobs.operations.legacy_keys import with_held_legacy_keys
+lazy from coord.workers.jobs.store import JobStore
+lazy from coord.workers.worker_registry import WorkerEntry, read_live_workers
 
 
 def _check_call(call: object, has_extra_args: bool = False) -> None:
@@ -94,10 +92,7 @@ def _with_scheduled_caller(jobs: list[NewJob]) -> list[NewJob]:
     ]
 
 
-async def _with_held_legacy_key(store: "JobStore", new_job: NewJob) -> NewJob:
-    # Imported late, like the job store.
-    from coord.workers.jobs.operations.legacy_keys import with_held_legacy_keys
-
+async def _with_held_legacy_key(store: JobStore, new_job: NewJob) -> NewJob:
     return (await with_held_legacy_keys(store.job_space, [new_job]))[0]
 
 
@@ -106,7 +101,7 @@ class Producer(AppBase):
 
     _has_warned = False
 
-    async def enqueue_async(self, call: Call[R]) -> AsyncJobHandle[R]:
+    async def enqueue_async[R](self, call: Call[R]) -> AsyncJobHandle[R]:
         """Enqueue a call, such as `send.call("ann")`, and return the job's handle.
 
         The job is on disk when this call returns.
@@ -127,7 +122,7 @@ class Producer(AppBase):
             return later[0]
         return await self._enqueue_now(call)
 
-    async def _enqueue_now(self, call: Call[R]) -> AsyncJobHandle[R]:
+    async def _enqueue_now[R](self, call: Call[R]) -> AsyncJobHandle[R]:
         """Enqueue a call, whether or not a database transaction is open."""
         if body_here.get() is not None:
             return (await self.enqueue_many_async([call]))[0]
@@ -140,7 +135,7 @@ class Producer(AppBase):
         return handle
 
     @_takes_a_call
-    def enqueue(self, call: Call[R]) -> JobHandle[R]:
+    def enqueue[R](self, call: Call[R]) -> JobHandle[R]:
         """Enqueue a call, such as `send.call("ann")`, and return the job's handle.
 
         The job is on disk when this call returns.
@@ -212,7 +207,7 @@ class Producer(AppBase):
         handles = self._enqueue_with_transaction(calls) or self.wait(self._enqueue_many_now(calls))
         return [self._make_blocking_handle(handle) for handle in handles]
 
-    async def signal_or_start_async(
+    async def signal_or_start_async[R](
         self,
         call: Call[R],
         name: str,
@@ -245,7 +240,7 @@ class Producer(AppBase):
         if warning := self._find_signal_name_warning(call.name, name):
             warnings.warn(warning, stacklevel=3)
 
-    async def _signal_or_start(
+    async def _signal_or_start[R](
         self, call: Call[R], name: str, value: object, by: str, idempotency_key: str | None
     ) -> AsyncJobHandle[R]:
         sending = Sending([call])
@@ -263,7 +258,7 @@ class Producer(AppBase):
             sending.ids = [job_id]
         return self._make_handle(store, job_id, call)
 
-    def signal_or_start(
+    def signal_or_start[R](
         self,
         call: Call[R],
         name: str,
@@ -286,7 +281,7 @@ class Producer(AppBase):
         sending = self._signal_or_start(call, name, value, by, idempotency_key)
         return self._make_blocking_handle(self.wait(sending))
 
-    async def results_async(
+    async def results_async[R](
         self,
         handles: Iterable[AsyncJobHandle[R]],
         *,
@@ -325,7 +320,7 @@ class Producer(AppBase):
                 for job_result in batch:
                     yield job_result
 
-    def results(
+    def results[R](
         self,
         handles: Iterable[JobHandle[R]],
         *,
@@ -463,7 +458,7 @@ class Producer(AppBase):
         """
         return self.wait(self.progress_async(job_id, timeout=timeout))
 
-    async def workers_async(self) -> list["WorkerEntry"]:
+    async def workers_async(self) -> list[WorkerEntry]:
         """Return the live workers, each with its `name`, `host`, `queues` and `slots`.
 
         A worker that was killed stays in the list until its lease expires.
@@ -471,11 +466,9 @@ class Producer(AppBase):
         Raises:
             CoordError: the cluster cannot be read.
         """
-        from coord.workers.worker_registry import read_live_workers  # late, like the job store
-
         return await read_live_workers((await self.store()).client, self.places)
 
-    def workers(self) -> list["WorkerEntry"]:
+    def workers(self) -> list[WorkerEntry]:
         """Return the live workers, each with its `name`, `host`, `queues` and `slots`.
 
         A worker that was killed stays in the list until its lease expires.
@@ -499,7 +492,7 @@ class Producer(AppBase):
             return self._new_jobs(calls)  # the test kit waits for no thread
         return await run_without_blocking(self.codecs, functools.partial(self._new_jobs, calls))
 
-    async def _enqueue(self, call: Call[R]) -> AsyncJobHandle[R]:
+    async def _enqueue[R](self, call: Call[R]) -> AsyncJobHandle[R]:
         """Encode and enqueue one call, without running hooks."""
         if call.codecs is None and self.codecs is None:
             (new_job,) = _with_scheduled_caller([call.new_job(self.timer.now_unix_ms())])
@@ -531,7 +524,7 @@ class Producer(AppBase):
         django = find_transaction_support()
         return await django.enqueue_with_transaction_async(self, calls) if django else []
 
-    async def _store_with_jobs(self, handles: Iterable[Any]) -> "JobStore":
+    async def _store_with_jobs(self, handles: Iterable[Any]) -> JobStore:
         """Return the job store, after giving each handle from a transaction the ID of its job."""
         for handle in handles:
             if not isinstance(handle.id, JobId):
@@ -548,8 +541,8 @@ class Producer(AppBase):
             raise Misuse(detail)
         return body
 
-    def _make_handle(
-        self, store: "JobStore | Reach", job_id: JobId, call: Call[R]
+    def _make_handle[R](
+        self, store: JobStore | Reach, job_id: JobId, call: Call[R]
     ) -> AsyncJobHandle[R]:
         # With the policy "keep", it may be the handle of an earlier job with other options.
         unique = call.options.unique
@@ -559,16 +552,13 @@ class Producer(AppBase):
             AsyncJobHandle(store, job_id, call.returns, is_kept=is_kept, codecs=self.codecs)
         )
 
-    def _add_signal_check(self, handle: AsyncJobHandle[R]) -> AsyncJobHandle[R]:
+    def _add_signal_check[R](self, handle: AsyncJobHandle[R]) -> AsyncJobHandle[R]:
         """Let a handle check the names of its signals."""
         handle._find_signal_warning = self._find_signal_warning
         return handle
 
     async def _find_signal_warning(self, job_id: JobId | str, name: str) -> str:
         """Return a warning if this job will never wait for the signal `name`, or else ""."""
-        from coord.workers.flows.plaintext import find_if_allowed
-        from coord.workers.jobs.operations.ids import resolved
-
         job_space = (await self.store()).job_space
         status = await find_if_allowed(job_space, await resolved(job_space, job_id))
         if status is None or status.job is None or name in status.job.signals:
@@ -577,8 +567,6 @@ class Producer(AppBase):
 
     def _find_signal_name_warning(self, job: str, name: str) -> str:
         """Return a warning if a function's code waits only for other signals, or else ""."""
-        from coord.workers.flows.foreseen_waits import signal_names  # which is slow to import
-
         if (job_type := self._jobs.get(job)) is None or job_type.signature.flow is None:
             return ""
         names = signal_names(job_type.function, getattr(job_type.function, "__module__", ""))
@@ -591,5 +579,5 @@ class Producer(AppBase):
         """Return handles for a durable function's child jobs; they connect only when needed."""
         return [self._make_handle(self.store, *pair) for pair in zip(ids, calls, strict=True)]
 
-    def _make_blocking_handle(self, handle: AsyncJobHandle[R]) -> JobHandle[R]:
+    def _make_blocking_handle[R](self, handle: AsyncJobHandle[R]) -> JobHandle[R]:
         return JobHandle(self.wait, handle)

@@ -16,6 +16,8 @@ from types import FrameType
 
 from coord.errors import Misuse
 from coord.workers.jobs.keys import SPACE_DEFAULT
+lazy from coord.client.config.embedded import place_of
+lazy from coord.client.config.embedded_folder import OWNER_FILE, read_owner, write_owner
 
 _ROOT_MARKS = (".git", "pyproject.toml", "setup.py", "manage.py")
 _PYTHON_FOLDERS = ("lib", "lib64", "bin", "Lib", "Scripts")
@@ -85,9 +87,6 @@ def claim_space(space: bytes, file: str, *, may_share: bool = False) -> str:
     """
     if space != SPACE_DEFAULT:
         return ""
-    from coord.client.config.embedded import place_of  # only for programs that connect
-    from coord.client.config.embedded_folder import OWNER_FILE, read_owner, write_owner
-
     home = place_of(os.environ).home
     project = find_project_root(file)
     if read_owner(home) is None:

@@ -8,12 +8,9 @@ from collections.abc import (
 )
 from contextvars import copy_context
 from typing import (
-    TYPE_CHECKING,
     Any,
     Concatenate,
-    ParamSpec,
     Protocol,
-    TypeVar,
     Unpack,
     cast,
     overload,
@@ -43,74 +40,68 @@ from coord.workers.functions.runnable import Runnable, wrap_durable_function
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import JobOptions, refuse_field_names
-
-if TYPE_CHECKING:
-    from coord.workers.flows.async_flow import AsyncFlow
-    from coord.workers.flows.flow import Flow
-    from coord.workers.functions.function import Declared
-
-P = ParamSpec("P")
-R = TypeVar("R")
-T = TypeVar("T")
+lazy from coord.workers.flows.async_flow import AsyncFlow
+lazy from coord.workers.flows.flow import Flow
+lazy from coord.workers.functions.function import Declared
 
 
 class JobDecorator(Protocol):
     """`@app.job(...)`: takes a function, sync or async, and returns the job; only a type."""
 
     @overload
-    def __call__(
+    def __call__[**P, R](
         self, function: Callable[Concatenate[Context, P], Coroutine[Any, Any, R]]
-    ) -> "Declared[P, R, Concatenate[Context, P], Coroutine[Any, Any, R]]": ...
+    ) -> Declared[P, R, Concatenate[Context, P], Coroutine[Any, Any, R]]: ...
     @overload
-    def __call__(  # type: ignore[overload-overlap]  # the first match applies
+    def __call__[**P, R](  # type: ignore[overload-overlap]  # the first match applies
         self, function: Callable[Concatenate[Context, P], R]
-    ) -> "Declared[P, R, Concatenate[Context, P], R]": ...
+    ) -> Declared[P, R, Concatenate[Context, P], R]: ...
     @overload
-    def __call__(
-        self, function: "Callable[Concatenate[AsyncFlow, P], Coroutine[Any, Any, R]]"
-    ) -> "Declared[P, R, Concatenate[AsyncFlow, P], Coroutine[Any, Any, R]]": ...
+    def __call__[**P, R](
+        self, function: Callable[Concatenate[AsyncFlow, P], Coroutine[Any, Any, R]]
+    ) -> Declared[P, R, Concatenate[AsyncFlow, P], Coroutine[Any, Any, R]]: ...
     @overload
-    def __call__(
-        self, function: "Callable[Concatenate[Flow, P], R]"
-    ) -> "Declared[P, R, Concatenate[Flow, P], R]": ...
+    def __call__[**P, R](
+        self, function: Callable[Concatenate[Flow, P], R]
+    ) -> Declared[P, R, Concatenate[Flow, P], R]: ...
     @overload
-    def __call__(
+    def __call__[**P, R](
         self, function: Callable[P, Coroutine[Any, Any, R]]
-    ) -> "Declared[P, R, P, Coroutine[Any, Any, R]]": ...
+    ) -> Declared[P, R, P, Coroutine[Any, Any, R]]: ...
     @overload
-    def __call__(self, function: Callable[P, R]) -> "Declared[P, R, P, R]": ...
+    def __call__[**P, R](self, function: Callable[P, R]) -> Declared[P, R, P, R]: ...
 
 
 class Registry(Producer):
     """The methods of `App` that declare and find job functions."""
 
     @overload
-    def job(
+    def job[**P, R](
         self, function: Callable[Concatenate[Context, P], Coroutine[Any, Any, R]], /
-    ) -> "Declared[P, R, Concatenate[Context, P], Coroutine[Any, Any, R]]": ...
+    ) -> Declared[P, R, Concatenate[Context, P], Coroutine[Any, Any, R]]: ...
 
     @overload
-    def job(  # type: ignore[overload-overlap]  # the first match applies
+    def job[**P, R](  # type: ignore[overload-overlap]  # the first match applies
         self, function: Callable[Concatenate[Context, P], R], /
-    ) -> "Declared[P, R, Concatenate[Context, P], R]": ...
+    ) -> Declared[P, R, Concatenate[Context, P], R]: ...
 
     @overload
-    def job(
-        self, function: "Callable[Concatenate[AsyncFlow, P], Coroutine[Any, Any, R]]", /
-    ) -> "Declared[P, R, Concatenate[AsyncFlow, P], Coroutine[Any, Any, R]]": ...
+    def job[**P, R](
+        self, function: Callable[Concatenate[AsyncFlow, P], Coroutine[Any, Any, R]], /
+    ) -> Declared[P, R, Concatenate[AsyncFlow, P], Coroutine[Any, Any, R]]: ...
 
     @overload
-    def job(
-        self, function: "Callable[Concatenate[Flow, P], R]", /
-    ) -> "Declared[P, R, Concatenate[Flow, P], R]": ...
+    def job[**P, R](
+        self, function: Callable[Concatenate[Flow, P], R], /
+    ) -> Declared[P, R, Concatenate[Flow, P], R]: ...
 
     @overload
-    def job(
+    def job[**P, R](
         self, function: Callable[P, Coroutine[Any, Any, R]], /
-    ) -> "Declared[P, R, P, Coroutine[Any, Any, R]]": ...
+    ) -> Declared[P, R, P, Coroutine[Any, Any, R]]: ...
 
     @overload
-    def job(self, function: Callable[P, R], /) -> "Declared[P, R, P, R]": ...
+    def job[**P, R](self, function: Callable[P, R], /) -> Declared[P, R, P, R]: ...
 
     @overload
     def job(
@@ -261,7 +252,7 @@ class Registry(Producer):
         return declare if function is None else declare(function)
 
     @overload
-    def batch(
+    def batch[**P, T](
         self,
         item: Callable[Concatenate[Context, P], T],
         /,
@@ -277,7 +268,7 @@ class Registry(Producer):
     ) -> DeclaringBatch[P, T]: ...
 
     @overload
-    def batch(
+    def batch[**P, T](
         self,
         item: Callable[P, T],
         /,
@@ -449,9 +440,6 @@ class Registry(Producer):
 
 def _import_flow_class(name: str) -> type[DurableContext]:
     """Return Flow or AsyncFlow; imported late, because most applications need neither."""
-    from coord.workers.flows.async_flow import AsyncFlow
-    from coord.workers.flows.flow import Flow
-
     return AsyncFlow if name == "AsyncFlow" else Flow
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING, Any, Unpack, cast
+from typing import Any, Unpack, cast
 from zoneinfo import ZoneInfo
 
 from attrs import evolve
@@ -18,13 +18,18 @@ from coord.workers.jobs.fields.headers import TRACE_HEADERS
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
 from coord.workers.schedules.setting_types import ScheduleSettings
-
-if TYPE_CHECKING:
-    from coord.workers.declarations.store import ManifestStore
-    from coord.workers.functions.catalog import Catalog
-    from coord.workers.reconcile.kind import Definition
-    from coord.workers.reconcile.plan import Change
-    from coord.workers.reconcile.reconciler import Collected
+lazy from coord.workers.declarations.store import ManifestStore
+lazy from coord.workers.functions.catalog import Application, Catalog
+lazy from coord.workers.reconcile.kind import Definition
+lazy from coord.workers.reconcile.plan import Change
+lazy from coord.workers.reconcile.reconciler import Collected, collect, collecting, log_drift
+lazy from coord.workers.schedules.job_keys import with_key_headers
+lazy from coord.workers.schedules.settings import (
+    OF_THE_EDIT,
+    checked_settings,
+    with_default_overlap,
+    with_settings,
+)
 
 
 class Schedules(Stores):
@@ -72,8 +77,6 @@ class Schedules(Stores):
         Raises:
             Misuse: the schedule is invalid, or would never be due; nothing was changed.
         """
-        from coord.workers.reconcile.reconciler import collect  # late, as in `Stores`
-
         refuse_in_body("app.schedule()")
         manifests = await self._manifests()
         call_or_pipeline = call_or_pipeline_of(call)
@@ -147,7 +150,7 @@ class Schedules(Stores):
     @contextmanager
     def applying(
         self, source: str, *, overwrite: bool = False, by: str = "", why: str = ""
-    ) -> Iterator[list["Change"]]:
+    ) -> Iterator[list[Change]]:
         """Declare all schedules, gates and limits of a source in a `with` block.
 
         Calls to `schedule`, `gates.set` and `limits.set` take effect when the block ends without an
@@ -166,8 +169,6 @@ class Schedules(Stores):
             Unavailable, MaybeDone: some changes may have been made. Run the block again to apply
                 the rest.
         """
-        from coord.workers.reconcile.reconciler import collecting
-
         changes: list[Change] = []
         with collecting() as collected:
             yield changes
@@ -176,10 +177,8 @@ class Schedules(Stores):
     @asynccontextmanager
     async def applying_async(
         self, source: str, *, overwrite: bool = False, by: str = "", why: str = ""
-    ) -> AsyncIterator[list["Change"]]:
+    ) -> AsyncIterator[list[Change]]:
         """Like `applying`, for `async with`."""
-        from coord.workers.reconcile.reconciler import collecting
-
         changes: list[Change] = []
         with collecting() as collected:
             yield changes
@@ -187,7 +186,7 @@ class Schedules(Stores):
 
     async def _definition(
         self,
-        manifests: "ManifestStore",
+        manifests: ManifestStore,
         name: str,
         when: When,
         call: Call[Any] | Pipeline,
@@ -198,10 +197,8 @@ class Schedules(Stores):
         why: str = "",
         overwrite: bool = False,
         **settings: Any,
-    ) -> "Definition[Schedule]":
+    ) -> Definition[Schedule]:
         """Build the validated definition of a schedule, with hooks and codecs applied."""
-        from coord.workers.schedules.job_keys import with_key_headers
-
         rule = rule_of(when, zone)
         hooks = (*self.hooks, _Untraced()) if self.hooks else ()
         if isinstance(call, Pipeline):
@@ -217,10 +214,8 @@ class Schedules(Stores):
         schedule, stated = apply_declared_settings(schedule, settings, kind.catalog)
         return kind.definition(schedule, stated, overwrite=overwrite, by=by, why=why)
 
-    async def _apply(self, source: str, collected: "Collected", **settings: Any) -> list["Change"]:
+    async def _apply(self, source: str, collected: Collected, **settings: Any) -> list[Change]:
         """Store the definitions that an `applying` block collected, and return the changes."""
-        from coord.workers.reconcile.reconciler import collect, log_drift
-
         source_definitions = [
             definition.with_defaults(**settings) for definition in collected.sources.pop("", [])
         ]
@@ -233,11 +228,8 @@ class Schedules(Stores):
             log_drift(change)
         return changes
 
-    async def _manifests(self) -> "ManifestStore":
+    async def _manifests(self) -> ManifestStore:
         """Create a manifest store that validates jobs against this application."""
-        from coord.workers.declarations.store import ManifestStore
-        from coord.workers.functions.catalog import Application, Catalog
-
         return ManifestStore(await self.store(), Catalog(cast("Application", self)))
 
 
@@ -251,16 +243,9 @@ def call_or_pipeline_of(target: object) -> Call[Any] | Pipeline:
 
 
 def apply_declared_settings(
-    schedule: Schedule, settings: Mapping[str, Any], catalog: "Catalog"
+    schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog
 ) -> tuple[Schedule, dict[str, Any]]:
     """Apply a declaration's settings to a schedule; also return the validated settings."""
-    from coord.workers.schedules.settings import (
-        OF_THE_EDIT,
-        checked_settings,
-        with_default_overlap,
-        with_settings,
-    )
-
     stated = checked_settings(
         {name: value for name, value in settings.items() if name not in OF_THE_EDIT}
     )

@@ -12,7 +12,6 @@ from collections.abc import (
     Sequence,
 )
 from typing import (
-    TYPE_CHECKING,
     Any,
     cast,
 )
@@ -24,63 +23,56 @@ from coord.workers.app.body_guard import changing_methods
 from coord.workers.functions.context import refuse_in_body
 from coord.workers.functions.hooks import Hooks
 from coord.workers.pipelines.spec import Pipeline
-
-if TYPE_CHECKING:
-    from coord.recipes.blocking_proxy import BlockingProxy
-    from coord.workers import blocking
+lazy from coord.recipes.blocking_proxy import BlockingProxy, face, wrap
+lazy from coord.workers import blocking
+lazy from coord.workers.flows.store import FlowStore
+lazy from coord.workers.functions.stages import with_codecs, with_hooks
+lazy from coord.workers.gates.store import GateStore
+lazy from coord.workers.limits.quotas.store import QuotaStore
+lazy from coord.workers.limits.store import LimitStore
+lazy from coord.workers.pipelines.store import PipelineStore
+lazy from coord.workers.schedules.store import ScheduleStore
 
 
 class Stores(AppBase):
     """The properties of `App` that return stores."""
 
     @property
-    def jobs(self) -> "blocking.JobStore":
+    def jobs(self) -> blocking.JobStore:
         """The job store, with blocking versions of all methods of JobStore."""
         return cast("blocking.JobStore", self._wrap_as_blocking(self.wait(self.store())))
 
     @property
-    def flows(self) -> "blocking.FlowStore":
+    def flows(self) -> blocking.FlowStore:
         """The journals of durable functions, with blocking versions of all methods of FlowStore."""
-        from coord.workers.flows.store import FlowStore
-
         return cast("blocking.FlowStore", self._get_blocking_store(FlowStore, codecs=self.codecs))
 
     @property
-    def schedules(self) -> "blocking.ScheduleStore":
+    def schedules(self) -> blocking.ScheduleStore:
         """The schedules, with blocking versions of all methods of ScheduleStore."""
-        from coord.workers.schedules.store import ScheduleStore
-
         return cast("blocking.ScheduleStore", self._get_blocking_store(ScheduleStore, app=self))
 
     @property
-    def pipelines(self) -> "blocking.PipelineStore":
+    def pipelines(self) -> blocking.PipelineStore:
         """The pipelines, with blocking versions of all methods of PipelineStore."""
-        from coord.workers.pipelines.store import PipelineStore
-
         store = self._get_blocking_store(
             PipelineStore, before_start=self.before_start, codecs=self.codecs
         )
         return cast("blocking.PipelineStore", store)
 
     @property
-    def gates(self) -> "blocking.GateStore":
+    def gates(self) -> blocking.GateStore:
         """The gates, with blocking versions of all methods of GateStore."""
-        from coord.workers.gates.store import GateStore
-
         return cast("blocking.GateStore", self._get_blocking_store(GateStore))
 
     @property
-    def limits(self) -> "blocking.LimitStore":
+    def limits(self) -> blocking.LimitStore:
         """The limits, with blocking versions of all methods of LimitStore."""
-        from coord.workers.limits.store import LimitStore
-
         return cast("blocking.LimitStore", self._get_blocking_store(LimitStore))
 
     @property
-    def quotas(self) -> "blocking.QuotaStore":
+    def quotas(self) -> blocking.QuotaStore:
         """The quotas, with blocking versions of all methods of QuotaStore."""
-        from coord.workers.limits.quotas.store import QuotaStore
-
         return cast("blocking.QuotaStore", self._get_blocking_store(QuotaStore))
 
     @property
@@ -92,8 +84,6 @@ class Stores(AppBase):
         self, pipeline: Pipeline, hooks: Sequence[Hooks] | None = None
     ) -> Pipeline:
         """Return a pipeline with hooks (by default, the application's) and codecs applied."""
-        from coord.workers.functions.stages import with_codecs, with_hooks
-
         pipeline = with_hooks(pipeline, self.hooks if hooks is None else hooks)
         plain_result_names = {
             name for name, runnable in self._runnables.items() if runnable.plain_result
@@ -106,7 +96,7 @@ class Stores(AppBase):
 
     def _get_blocking_store(
         self, store_type: Callable[..., object], **options: object
-    ) -> "BlockingProxy":
+    ) -> BlockingProxy:
         """Return a blocking proxy for a store, which is created once per client and arguments."""
 
         async def get_or_create() -> object:
@@ -119,9 +109,7 @@ class Stores(AppBase):
 
         return self._wrap_as_blocking(self.wait(get_or_create()))
 
-    def _wrap_as_blocking(self, store: object) -> "BlockingProxy":
-        from coord.recipes.blocking_proxy import wrap
-
+    def _wrap_as_blocking(self, store: object) -> BlockingProxy:
         store_type: type = type(store)
         proxy = wrap(self._connections.portal, store, _define_guarded_proxy(store_type))
         vars(proxy)["_cluster_of"] = None if self._is_borrowed else self
@@ -137,14 +125,12 @@ def _find_signal_warning(app: Any, arguments: Mapping[str, Any]) -> str:
 
 
 @functools.cache
-def _define_guarded_proxy(store: type) -> "type[BlockingProxy]":
+def _define_guarded_proxy(store: type) -> type[BlockingProxy]:
     """Return the blocking proxy class for a store class, with checks for common mistakes.
 
     The proxy refuses to wait for jobs on a running event loop, to make changes from a durable
     function's body, and to use the real cluster while the application is in a test kit.
     """
-    from coord.recipes.blocking_proxy import face
-
     base_proxy = face(store)
     kind = store.__name__
 
@@ -173,7 +159,7 @@ def _define_guarded_proxy(store: type) -> "type[BlockingProxy]":
         method = changes[name]
 
         @functools.wraps(method)
-        def send(self: "BlockingProxy", /, *args: Any, **kwargs: Any) -> Any:
+        def send(self: BlockingProxy, /, *args: Any, **kwargs: Any) -> Any:
             refuse_in_body(f"{kind}.{name}()")
             bound = inspect.signature(getattr(store, name)).bind(self, *args, **kwargs)
             if warning := _find_signal_warning(vars(self)["_app"], bound.arguments):
@@ -182,7 +168,7 @@ def _define_guarded_proxy(store: type) -> "type[BlockingProxy]":
 
         return send
 
-    def portal(self: "BlockingProxy") -> object:
+    def portal(self: BlockingProxy) -> object:
         if (app := vars(self)["_cluster_of"]) is not None and app._is_borrowed:
             detail = (
                 f"this {kind} was created before the test kit started, and would use the "

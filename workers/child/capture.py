@@ -10,12 +10,9 @@ import contextvars
 import io
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Buffer, Callable
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from _typeshed import ReadableBuffer
+from typing import Any
 
 from coord.workers.child.log_lines import JsonLines
 from coord.workers.child_protocol import Tail, step_log
@@ -133,11 +130,11 @@ class JobOutput(io.BufferedIOBase):
         self.mode = "wb"
 
     @property
-    def raw(self) -> "JobOutput":
+    def raw(self) -> JobOutput:
         """This file itself, because it has no buffer."""
         return self
 
-    def write(self, data: "ReadableBuffer", /) -> int:
+    def write(self, data: Buffer, /) -> int:
         """Write all of `data`."""
         written = bytes(data)
         self._logs.write(written)

@@ -3,7 +3,6 @@
 import asyncio
 import contextvars
 from functools import partial
-from typing import TYPE_CHECKING
 
 from attrs import evolve
 
@@ -19,9 +18,13 @@ from coord.workers.child_protocol import (
     sendable,
 )
 from coord.workers.jobs.keys import Places
-
-if TYPE_CHECKING:  # most children never store declarations, so they import little for it
-    from coord.workers.jobs.store import JobStore
+lazy from coord import aio
+lazy from coord.workers.codecs.sealing import make_sealer
+lazy from coord.workers.declarations.store import ManifestStore
+lazy from coord.workers.functions.catalog import Catalog
+lazy from coord.workers.jobs.fleet.format_level import writing_for_worker
+lazy from coord.workers.jobs.store import JobStore
+lazy from coord.workers.reconcile.reconciler import conflict_text
 
 
 class DeclarationWriter:
@@ -51,10 +54,6 @@ class DeclarationWriter:
 
     async def _connect_and_store(self, request: StoreDeclarations) -> DeclarationReport:
         """Use the worker's cluster, login and space, which may differ from the application's."""
-        from coord import aio
-        from coord.workers.codecs.sealing import make_sealer
-        from coord.workers.jobs.store import JobStore
-
         connection = request.connection
         async with aio.connect(
             connection.endpoints, use_reserve=True, **connection.access
@@ -67,18 +66,13 @@ class DeclarationWriter:
 
 
 async def store_release(
-    app: App, store: "JobStore", digest: str, worker: str, format_level: int
+    app: App, store: JobStore, digest: str, worker: str, format_level: int
 ) -> DeclarationReport:
     """Store the declarations of an application, unless another release is in the way.
 
     `digest` is the one that `worker` has announced, and `format_level` is that worker's level.
     A `CoordError` is reported, not raised.
     """
-    from coord.workers.declarations.store import ManifestStore
-    from coord.workers.functions.catalog import Catalog
-    from coord.workers.jobs.fleet.format_level import writing_for_worker
-    from coord.workers.reconcile.reconciler import conflict_text
-
     manifests = ManifestStore(store, Catalog(app))
     release = evolve(app._release_in(store.client, store.places), digest=digest)
     try:

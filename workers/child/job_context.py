@@ -100,7 +100,7 @@ class Pipe(Protocol):
 class FlowLink:
     """Connects a durable function to its worker; see `coord.workers.functions.context.Link`."""
 
-    def __init__(self, context: "JobContext", run: int, job: Job, send: Send) -> None:
+    def __init__(self, context: JobContext, run: int, job: Job, send: Send) -> None:
         self.id = context.id
         self.attempt = context.attempt
         self.job = job
@@ -238,7 +238,7 @@ class JobContext:
         return CancelFlag()
 
     @lazy
-    def _reports(self) -> "Reports":
+    def _reports(self) -> Reports:
         return Reports(self._run, self._send)
 
     def report_start(self) -> None:

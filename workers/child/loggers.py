@@ -78,13 +78,10 @@ class LoggerSettings:
             (*_settings(logger)[:2], *self._saved[logger][2:]) for logger in self._loggers
         ]
         lists: list[tuple[list[Any], list[Any]]] = [
-            pair
+            *zip(settings[:2], self._saved[logger][:2], strict=True)
             for logger, settings in zip(self._loggers, self._settings, strict=True)
-            for pair in zip(settings[:2], self._saved[logger][:2], strict=True)
         ]
-        for handler in (
-            saved_handler for saved in self._saved.values() for saved_handler in saved[0]
-        ):
+        for handler in (*saved[0] for saved in self._saved.values()):
             if _has_all_settings(handler) and not any(
                 known_handler is handler for known_handler in self._handlers
             ):

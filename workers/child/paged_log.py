@@ -54,7 +54,7 @@ class PagedTail(Tail):
     """The end of a run's output. If it has a target, a long output is also sent in pages."""
 
     target: PageTarget | None = None
-    _outbox: "_Outbox | None" = None
+    _outbox: _Outbox | None = None
     _paged_offset = 0
     """The offset up to which pages have been made."""
 
@@ -111,7 +111,7 @@ class PagedTail(Tail):
         """Return the byte offset at which the next page starts."""
         return max(self._paged_offset, self._first, self._dropped)
 
-    def _make_page(self, target: PageTarget, end: int, *, is_last: bool = False) -> "_Outbox":
+    def _make_page(self, target: PageTarget, end: int, *, is_last: bool = False) -> _Outbox:
         """Queue the next page, up to the offset `end` at most, and return the outbox."""
         if self._outbox is None:
             self._outbox = _Outbox(target)

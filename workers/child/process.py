@@ -61,7 +61,7 @@ class _Settings(NamedTuple):
     folder: str
 
     @classmethod
-    def now(cls) -> "_Settings":
+    def now(cls) -> _Settings:
         """Read the current settings of the process."""
         umask = os.umask(0o077)  # the umask can only be read by setting it
         os.umask(umask)
@@ -147,7 +147,7 @@ class ProcessState:
         load_and_keep.__code__ = load_and_keep.__code__.replace(co_filename=importlib_filename)
         machinery._load_unlocked = load_and_keep
 
-    def _keep_changes(self, before: "_Settings", after: "_Settings") -> None:
+    def _keep_changes(self, before: _Settings, after: _Settings) -> None:
         """Add the differences between two snapshots to the state that `restore` sets."""
         for name in before.environment.keys() - after.environment.keys():
             self._environment.pop(name, None)

@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from types import FrameType
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.workers.child import stacks
 from coord.workers.child.attempt import Execution, NotRunnable, is_coroutine, not_runnable
@@ -51,7 +51,6 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.errors import SoftLimitExceeded
 
-T = TypeVar("T")
 # The longest time that a job waits behind others. A responsive worker recalls it much earlier.
 WAIT_S_MAX = 0.5
 
@@ -65,7 +64,7 @@ class SequentialRunner:
         channel: Channel,
         wanted: Configure,
         state: ProcessState,
-        loop: "ReusedLoop | None" = None,
+        loop: ReusedLoop | None = None,
         has_background_work: Callable[[], bool] = lambda: True,
     ) -> None:
         self._has_background_work = has_background_work
@@ -381,7 +380,9 @@ class ReusedLoop:
             time.sleep(seconds)
 
     @hide_foreign_loop()
-    def run(self, work: Coroutine[Any, Any, T], variables: contextvars.Context | None = None) -> T:
+    def run[T](
+        self, work: Coroutine[Any, Any, T], variables: contextvars.Context | None = None
+    ) -> T:
         """Run a coroutine until it ends, or until the soft limit, which cancels it."""
         loop = self.get()
         task = loop.create_task(work, context=variables)

@@ -61,7 +61,7 @@ class StartedPrograms:
     def add(
         self,
         pid: int,
-        handle: "subprocess.Popen[Any] | None" = None,
+        handle: subprocess.Popen[Any] | None = None,
         starter: Starter | None = None,
     ) -> None:
         """Record a process by its ID too, because its environment may not show the mark."""
@@ -75,7 +75,7 @@ class StartedPrograms:
                 self._starters[handle] = starter
                 self._handles[pid] = handle
 
-    def find_handle(self, pid: int) -> "subprocess.Popen[Any] | None":
+    def find_handle(self, pid: int) -> subprocess.Popen[Any] | None:
         """Return the object through which the job waits for a program, if it still exists."""
         return self._handles.get(pid)
 

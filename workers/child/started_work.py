@@ -109,7 +109,7 @@ class StartedWork:
     "polled" if the job may check on it again after `Retry` or `Snooze`.
     """
 
-    def __init__(self, host: Host, job: "StartedWork | None" = None) -> None:
+    def __init__(self, host: Host, job: StartedWork | None = None) -> None:
         """Create an empty record; for the attempt of a step, `job` is the record of its job."""
         self.programs = StartedPrograms(host.send)
         self._host = host
@@ -206,7 +206,7 @@ class StartedWork:
     def _is_grace_over(self) -> bool:
         return time.monotonic() - self._ended_s >= self._host.grace_ms / 1000
 
-    def _with_steps(self) -> tuple["StartedWork", ...]:
+    def _with_steps(self) -> tuple[StartedWork, ...]:
         """Return this record and the records of its unfinished steps."""
         return (self, *self._unfinished_steps.copy())
 
@@ -230,12 +230,12 @@ class StartedWork:
         if self._is_released:
             return []
         records = self._with_steps()
-        running = [leftover for work in records for leftover in work._running_activities()]
+        running = [*work._running_activities() for work in records]
         if not running:
             for work in records:
                 if not work.programs.list_running():  # there may be one whose ID is not known
                     work.programs.search()
-        return running + [leftover for work in records for leftover in work._running_programs()]
+        return running + [*work._running_programs() for work in records]
 
     def _running_activities(self) -> list[_RunningWork]:
         """Return the running threads, tasks and pool calls that must be waited for."""

@@ -7,7 +7,6 @@ import hashlib
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from typing import TypeVar
 
 import msgspec
 
@@ -33,7 +32,6 @@ from coord.workers.jobs.fields.encoded import (
 from coord.workers.jobs.fleet.space_rules import SpaceRules
 from coord.workers.jobs.job import Attempt, JobOutcome, is_json, own_args
 
-E = TypeVar("E", Attempt, JobOutcome)
 RESULT = "the result"
 OUTPUT = "the output"
 _CALL = "the seal"
@@ -64,7 +62,7 @@ class Codecs:
         if not all(isinstance(codec, Codec) for codec in self._codecs):
             raise Misuse(f"codecs {self._codecs!r:.200}: must be a list of Codec objects")
         _check_order(self._codecs)
-        decoders = [pair for codec in self._codecs for pair in codec.decoders.items()]
+        decoders = [*codec.decoders.items() for codec in self._codecs]
         self._decoders = dict(decoders)
         self.names = tuple(sorted(self._decoders))
         """The names of all codecs that this chain can decode."""
@@ -83,7 +81,7 @@ class Codecs:
         sealing_codecs = enforced_codecs + [
             codec for codec in self._codecs if codec.sealed or codec.required
         ]
-        self._sealing_names = {name for codec in sealing_codecs for name in codec.decoders}
+        self._sealing_names = {*codec.decoders for codec in sealing_codecs}
         self.seals = bool(self._sealing_names)
         self._is_required = bool(enforced_codecs) or any(codec.required for codec in self._codecs)
         self.follows_space = not self._is_required and any(
@@ -116,7 +114,7 @@ class Codecs:
             }
         except (TypeError, OverflowError, RecursionError, UnicodeError) as error:
             raise not_kept(job, args, _serialize, error) from None
-        codec_names = sorted({name for names, _ in stored.values() for name in names})
+        codec_names = sorted({*names for names, _ in stored.values()})
         if not codec_names:
             return self.with_seal(job, args, added)
         marks = {MARK + name: True for name in codec_names}
@@ -224,7 +222,7 @@ class Codecs:
     def with_decoded_output(self, outcome: JobOutcome) -> JobOutcome:
         """Apply `decode_output` to the error and the log of each attempt in an outcome."""
 
-        def decoded(ended: E) -> E:
+        def decoded[E: (Attempt, JobOutcome)](ended: E) -> E:
             cause, log = (
                 self.decode_output(outcome.name, text) for text in (ended.cause, ended.log)
             )

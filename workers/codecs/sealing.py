@@ -6,15 +6,12 @@ has that form, so sealed and plain values can be mixed in one journal.
 
 from collections.abc import Awaitable
 from functools import partial
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from coord.workers.codecs.chain import Codecs, run_without_blocking
 from coord.workers.jobs.fields.encoded import describe_encoded_values
-
-if TYPE_CHECKING:
-    from coord.workers.jobs.operations.signals import Seal
+lazy from coord.workers.jobs.operations.signals import Seal
 
 _EXTENSION = 1
 _EXTENSION_HEADS = frozenset(b"\xc7\xc8\xc9\xd4\xd5\xd6\xd7\xd8")
@@ -35,7 +32,7 @@ def seal(codecs: Codecs | None, packed: bytes) -> bytes:
     return msgspec.msgpack.encode(msgspec.msgpack.Ext(_EXTENSION, text.encode()))
 
 
-def make_sealer(codecs: Codecs | None) -> "Seal | None":
+def make_sealer(codecs: Codecs | None) -> Seal | None:
     """Return an async `seal` function for a `JobStore`'s signals, or None without codecs."""
     if codecs is None:
         return None

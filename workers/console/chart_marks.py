@@ -71,7 +71,7 @@ async def _find_related(
     related = {(kind, queue) for kind in ("queue", "quota") for queue in subject.queues}
     related |= {("limit", f"queue.{queue}") for queue in subject.queues}
     related |= {("limit", limit) for limit in subject.limits}
-    names = {name for record in records if record.kind == "schedule" for name in record.names}
+    names = {*record.names for record in records if record.kind == "schedule"}
     with if_permitted():
         keys = [console.schedules.places.spec(name) for name in names]
         for kv in filter(None, await read_keys(console.jobs.client, keys)):

@@ -156,7 +156,7 @@ def _summarize_omitted(pattern: str, omitted: list[Need]) -> Need:
         "others",
         "",
         (f"{len(omitted)} more; coord doctor lists them all",),
-        problems=tuple(problem for need in omitted for problem in need.problems),
+        problems=tuple(*need.problems for need in omitted),
         count=len(omitted),
         pattern=pattern,
         cause=omitted[0].cause if pattern else "",
@@ -322,8 +322,8 @@ async def _find_pipeline_approvals(console: Console, runs: RunHealth) -> list[Ne
             explanation = await console.pipelines.explain(pipeline_id, brief=True)
         except Refused:
             return None  # it was removed in the meantime
-        signals = dict.fromkeys(name for stage in explanation.stages for name in stage.signals)
-        approvals = [name for stage in explanation.stages for name in stage.approvals]
+        signals = dict.fromkeys(*stage.signals for stage in explanation.stages)
+        approvals = [*stage.approvals for stage in explanation.stages]
         path = f"/api/v1/pipelines/{pipeline_id}"
         texts = (f"waits: {explanation.waits_for}",)
         offers = tuple(

@@ -50,7 +50,7 @@ _RESOURCES = (
 
 
 def _collect_operations(*resources: ModuleType) -> list[Operation]:
-    members = (member for module in resources for member in vars(module).values())
+    members = (*vars(module).values() for module in resources)
     return list(dict.fromkeys(member for member in members if isinstance(member, Operation)))
 
 
@@ -70,7 +70,7 @@ async def show_description(request: Request) -> Json:
 async def _respond_to_unknown_route(request: Request) -> Response:
     """Respond with 405 if the path exists for other methods, or else with 404."""
     matching = (route for route in ROUTES if route.matches(request.scope)[0] is Match.PARTIAL)
-    allowed = ", ".join(sorted(method for route in matching for method in route.methods or ()))
+    allowed = ", ".join(sorted(*(route.methods or ()) for route in matching))
     if not allowed:
         return error_response(f"unknown path; see {V1}/openapi.json", 404)
     response = error_response(f"this path allows only {allowed}", 405)
@@ -85,7 +85,7 @@ ROUTES: list[Route] = [
         Route(V1 + operation.path, operation.respond, methods=[operation.method])
         for operation in OPERATIONS
     ),
-    *(route for part in _RESOURCES for route in getattr(part, "ROUTES", ())),
+    *(*getattr(part, "ROUTES", ()) for part in _RESOURCES),
 ]
 FALLBACK = Route("/api/{rest:path}", _respond_to_unknown_route, methods=list(HTTPMethod))
 """Answers 404 or 405 where the route of the pages would match."""

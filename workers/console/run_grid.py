@@ -122,9 +122,7 @@ async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -
             }
             _mark_problem(columns[-1], "outdated", reasons)
             _mark_problem(columns[-1], "incomplete", incomplete.get(run.due_unix_ms, {}))
-    names = dict.fromkeys(
-        [*declared_stages, *(name for stage_states in states.values() for name in stage_states)]
-    )
+    names = dict.fromkeys([*declared_stages, *(*stage_states for stage_states in states.values())])
     return RunGrid(list(names), columns, _build_recompute_offers(outdated))
 
 

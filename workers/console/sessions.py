@@ -85,7 +85,7 @@ class Sessions:
         self.anonymous: Console
         """The console for requests without a session."""
 
-    async def __aenter__(self) -> "Sessions":
+    async def __aenter__(self) -> Sessions:
         jobs = await self._connection.enter_async_context(self._open_jobs("", ""))
         self.anonymous = Console.of(jobs)
         return self

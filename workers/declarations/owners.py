@@ -34,7 +34,7 @@ class Owner(msgspec.Struct, frozen=True, kw_only=True):
         """Describe an application that runs on this machine."""
         return cls(functions=tuple(sorted(functions)), host=socket.gethostname(), file=file)
 
-    def is_same_application(self, later: "Owner") -> bool:
+    def is_same_application(self, later: Owner) -> bool:
         """Tell whether `later` is a release of this application."""
         if later.file and (self.host, self.file) == (later.host, later.file):
             return True

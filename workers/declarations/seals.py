@@ -64,9 +64,7 @@ async def find_unsealed(
     while page := await pipelines.list(after=after):
         for after, _ in page:
             with suppress(UnknownPipeline):
-                calls = [
-                    call for stage in (await pipelines.spec(after)).stages for call in stage.calls
-                ]
+                calls = [*stage.calls for stage in (await pipelines.spec(after)).stages]
                 names = {call.name for call in calls if SEAL not in call.args}
                 # A large pipeline may keep all its jobs in pages.
                 for name in sorted(filter(is_chosen, names)) if calls else [""]:

@@ -72,7 +72,7 @@ class ManifestStore:
     async def conflicts(self) -> tuple[Change, ...]:
         """Return the definitions in which a source's change conflicts with a manual edit."""
         conflicts_by_kind = [await self.reconciler.conflicts(kind) for kind in self.kinds]
-        return tuple(conflict for conflicts in conflicts_by_kind for conflict in conflicts)
+        return tuple(*conflicts for conflicts in conflicts_by_kind)
 
     async def stored(self, source: str | None = None) -> list[Definition[Any]]:
         """Return the stored definitions with their manual edits, optionally of one source."""

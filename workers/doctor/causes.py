@@ -55,7 +55,7 @@ def with_causes(findings: Sequence[Finding], facts: Facts) -> list[Finding]:
         for finding in causes
     ]
     groups.sort(key=lambda group: min(_RANKS[finding.severity] for finding in group))
-    return [finding for group in groups for finding in group]
+    return [*group for group in groups]
 
 
 def _find_cluster_causes(facts: Facts, problems: Sequence[Finding]) -> _Suspects:

@@ -97,7 +97,7 @@ class QueueFacts:
     replay_risk: str = ""
     last_dead_unix_ms: int = 0
     failed_push_unix_ms: int | None = None
-    by_function: Mapping[str, "QueueFacts"] = field(factory=dict)
+    by_function: Mapping[str, QueueFacts] = field(factory=dict)
     dead_groups: tuple[ErrorGroup, ...] = ()
     latest_dead: tuple[JobStatus, ...] = ()
 

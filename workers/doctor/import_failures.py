@@ -8,13 +8,13 @@ import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
-import structlog
 from msgspec.structs import replace
 
 from coord.client import ops
 from coord.doctor.finding import Finding, Subject, error, warning
 from coord.durations import span_text
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.fields.unknown_fields import decode_as
@@ -27,7 +27,7 @@ RESTART_MS_MAX = 360_000  # Kubernetes waits up to five minutes before it restar
 CRASH_LOOP_FAILURES = 3
 CAUSE_CHARS_MAX = 300
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class ImportFailure(msgspec.Struct, frozen=True):

@@ -3,7 +3,6 @@
 import traceback
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from pathlib import PurePath
-from typing import TypeVar
 
 from coord.doctor.finding import Finding, Subject, see, warning
 from coord.errors import CoordError, ErrorCode
@@ -11,8 +10,6 @@ from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.job_space import JobSpace
 
 CHECK_FAILED = "check_failed"
-
-T = TypeVar("T")
 
 
 class Isolation:
@@ -22,7 +19,7 @@ class Isolation:
         self.failures: list[Finding] = []
         self._job_space = job_space
 
-    async def read(self, name: str, reading: Awaitable[T], default: T) -> T:
+    async def read[T](self, name: str, reading: Awaitable[T], default: T) -> T:
         """Return the result of `reading`, or `default` if it fails.
 
         Raises:

@@ -60,9 +60,8 @@ async def read_lost_due_times(
     """
     places = SchedulePlaces(job_space.places)
     marks = [
-        kv
+        *(await read_all(job_space.client, prefix, prefix=True))[0].values()
         for prefix in (places.all_misses, places.missed_due_times)
-        for kv in (await read_all(job_space.client, prefix, prefix=True))[0].values()
     ]
     misses = decode_missed(places, marks)
     expired = await _read_expired_times(job_space)

@@ -12,7 +12,6 @@ you rename a whole chain, also run the day in its downstream schedules.
 
 from collections.abc import Collection, Mapping, Sequence
 from itertools import chain
-from typing import TypeAlias
 from weakref import WeakKeyDictionary
 
 from attrs import define, field, frozen
@@ -53,7 +52,7 @@ class OutdatedRuns:
     last_number: int
 
 
-RunProblem: TypeAlias = OutdatedRuns | StoppedRun | OutdatedWork
+type RunProblem = OutdatedRuns | StoppedRun | OutdatedWork
 
 
 @define

@@ -112,7 +112,7 @@ class ProblemStore:
 
     async def withdraw(self, problems: Sequence[Finding], *, by: str = "") -> None:
         """Withdraw acknowledgements. If the call fails, some may already have been withdrawn."""
-        names = {name for finding in problems for name in names_of(finding)}
+        names = {*names_of(finding) for finding in problems}
         deletes = [ops.delete(self._key(name)) for name in sorted(names)]
         # A caller that names no scope means all of them.
         deletes += [

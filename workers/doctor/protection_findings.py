@@ -50,7 +50,7 @@ def protection_findings(
     """
 
     def lacking(protection: str, releases: Iterable[KnownFunctions] = published) -> list[str]:
-        functions = (pair for release in releases for pair in release.functions.items())
+        functions = (*release.functions.items() for release in releases)
         return sorted({name for name, function in functions if protection in function.unprotected})
 
     sealed = sealed_functions(places, rules)

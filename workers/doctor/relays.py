@@ -13,7 +13,7 @@ from coord.client import ops
 from coord.doctor.finding import Finding, Subject, error, fix, see, warning
 from coord.durations import span_text
 from coord.errors import CoordError
-from coord.process.lazy_log import LazyLog
+from coord.process.event_log import EventLog
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.doctor.backlog import PATIENCE_MS
@@ -21,7 +21,7 @@ from coord.workers.jobs.store import JobStore
 
 REPORT_S = 10.0
 
-log = LazyLog("workers")
+log = EventLog("workers")
 
 
 class RelayReport(msgspec.Struct, frozen=True):

@@ -2,7 +2,7 @@
 
 import shlex
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from attrs import frozen
 from msgspec.structs import replace
@@ -17,9 +17,7 @@ from coord.workers.builds.reports import Builds
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.roles.renewal import Renewal, RoleComparison, job_spaces, renewal
-
-if TYPE_CHECKING:
-    from coord.client.client import Client
+lazy from coord.client.client import Client
 
 
 @frozen
@@ -102,9 +100,7 @@ def role_findings(facts: RoleFacts, places: Places) -> Iterator[Finding]:
     }
     for user in facts.users:
         if ROOT not in user.roles:
-            permissions = [
-                permission for name in user.roles for permission in granted.get(name, ())
-            ]
+            permissions = [*granted.get(name, ()) for name in user.roles]
             yield from _check_user(user, permissions, places)
 
 
@@ -121,7 +117,7 @@ def unwatched_builds(facts: RoleFacts, places: Places, builds: Builds) -> Iterat
         role = next((name for name in user.roles if name in worker_roles), None)
         if role is None or ROOT in user.roles:
             continue
-        rights = Rights([permission for name in user.roles for permission in granted.get(name, ())])
+        rights = Rights([*granted.get(name, ()) for name in user.roles])
         for prefix in (LISTED, *listed):
             if not rights.may_read(prefix, prefix_end(prefix)):
                 builds_text = "any build" if prefix == LISTED else "that build"

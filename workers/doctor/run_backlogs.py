@@ -227,23 +227,21 @@ async def _describe_approvals(pipelines: PipelineStore, pipeline: str, run: Run)
     with if_permitted():
         approvals = await read_pipeline_approvals(pipelines, pipeline, run)
         return tuple(
-            clause
-            for approval in approvals
-            for clause in (f"it is waiting for {approval.signal}", *approval.remedy)
+            *(f"it is waiting for {approval.signal}", *approval.remedy) for approval in approvals
         )
     return ()
 
 
 def _find_awaited_schedules(spec: Pipeline, run: Run) -> set[str]:
     """Return the schedules whose runs the gates of a pipeline's waiting stages refer to."""
-    conditions = (leaf for stage in find_stages_at_gates(spec, run) for leaf in leaves(stage.gate))
+    conditions = (*leaves(stage.gate) for stage in find_stages_at_gates(spec, run))
     return {leaf.schedule for leaf in conditions if isinstance(leaf, RunDone)}
 
 
 async def _describe_rejected_input(job_space: JobSpace, spec: Pipeline, run: Run) -> str:
     """Name the first rejected run that a pipeline is waiting for; "" if there is none."""
     rules = RuleVersions(job_space.client, job_space.places)
-    for leaf in (leaf for stage in find_stages_at_gates(spec, run) for leaf in leaves(stage.gate)):
+    for leaf in (*leaves(stage.gate) for stage in find_stages_at_gates(spec, run)):
         if run.info and isinstance(leaf, RunDone):
             history = RunHistory(job_space.client, job_space.places, leaf.schedule, rules)
             for upstream in await history.awaited_at_gate(run.info, leaf) or ():

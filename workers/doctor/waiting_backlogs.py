@@ -181,7 +181,7 @@ class _BacklogReader:
         for group in overview.unrun:
             self._unrunnable[group.about].setdefault(group.name, group)
         self._running = defaultdict(list)
-        for job in (job for worker in overview.workers for job in worker.jobs):
+        for job in (*worker.jobs for worker in overview.workers):
             self._running[job.id.partition(":")[0]].append(job)
         self._heads = list[_Head]()
         self._oldest_by_gate: dict[str, tuple[int, KeyValue]] = {}
@@ -311,7 +311,7 @@ class _BacklogReader:
         starved = await self._find_starved(
             [head for head in busy_heads if not head.backlog.why], reported
         )
-        parts = (part for backlog in backlogs.values() for part in self._split_unrunnable(backlog))
+        parts = (*self._split_unrunnable(backlog) for backlog in backlogs.values())
         return [*parts, *starved, *filter(None, gate_backlogs)]
 
     def _split_unrunnable(self, backlog: Backlog) -> list[Backlog]:

@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 
 import msgspec
-import structlog
 
 from coord.client import ops
+from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
@@ -20,7 +20,7 @@ from coord.workers.steward.chore import LONG_AGO, EarliestDueWatch, Tenure, comm
 
 PAGE_EVENTS = 512
 
-log = structlog.get_logger("steward")
+log = EventLog("steward")
 
 
 class EventChore:

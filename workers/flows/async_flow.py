@@ -10,8 +10,6 @@ from typing import (
     TYPE_CHECKING,
     Any,
     Concatenate,
-    ParamSpec,
-    TypeVar,
     Unpack,
     get_args,
     overload,
@@ -56,11 +54,7 @@ from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queries.waits import IndexedOutcome
 
-P = ParamSpec("P")
-R = TypeVar("R")
-D = TypeVar("D")
-S = TypeVar("S")
-Awaited = Coroutine[Any, Any, R]
+type Awaited[R] = Coroutine[Any, Any, R]
 # A function with only one task skips these effects.
 _SCHEDULING_EFFECTS = (Turn, Begin, Settled, Race)
 _READS = frozenset(get_args(Request))
@@ -79,11 +73,11 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
     scheduler: Scheduler
 
     @overload
-    def step(
+    def step[**P, R](
         self, function: Callable[P, Awaited[R]], /, *args: P.args, **kwargs: P.kwargs
     ) -> Awaited[R]: ...
     @overload
-    def step(
+    def step[**P, R](
         self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> Awaited[R]: ...
     def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
@@ -98,7 +92,7 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         """
         return self._step(Step(function, args, kwargs, PLAIN))
 
-    def options(self, **changes: Unpack[StepChanges]) -> "AsyncSteps":
+    def options(self, **changes: Unpack[StepChanges]) -> AsyncSteps:
         """Return an object whose `step` and `undo` use these options.
 
             flow.options(max_attempts=3, hard_limit="1m").step(charge, order)
@@ -111,17 +105,19 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
     if TYPE_CHECKING:  # the overloads abbreviate the parts of the time limit
         # This comes first, because `time_limit` would accept a `default` of None or a number.
         @overload  # type: ignore[no-overload-impl]
-        def wait(
+        def wait[R, D](
             self, name: str, kind: type[R], *, default: D, **time_limit: TimeLimit
         ) -> Awaited[R | D]: ...
         @overload
-        def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> Awaited[R]: ...
+        def wait[R](self, name: str, kind: type[R], **time_limit: TimeLimit) -> Awaited[R]: ...
         @overload
         def wait(
             self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: TimeLimit
         ) -> Awaited[Any]: ...
 
-    def fan_out(self, calls: Iterable[Call[R]], *, concurrency: int) -> Awaited[list[JobResult[R]]]:
+    def fan_out[R](
+        self, calls: Iterable[Call[R]], *, concurrency: int
+    ) -> Awaited[list[JobResult[R]]]:
         """Run child jobs with limited concurrency, and return their results in order.
 
         See `Flow.fan_out`.
@@ -130,23 +126,23 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         work.__name__ = "fan_out"  # the journal stores this as the name of the task
         return PendingCall(work, self._replay.run)
 
-    async def _fan_out(self, calls: Iterable[Call[R]], concurrency: int) -> list[JobResult[R]]:
+    async def _fan_out[R](self, calls: Iterable[Call[R]], concurrency: int) -> list[JobResult[R]]:
         handles = await self._producer.enqueue_many_async(self._bounded(calls, concurrency))
         return [job_result async for job_result in self._producer.results_async(handles)]
 
     @overload
-    def repeat(
+    def repeat[S, **P, R](
         self,
-        round_: Callable[Concatenate["AsyncFlow", S, P], Awaited[S | Done[R]]],
+        round_: Callable[Concatenate[AsyncFlow, S, P], Awaited[S | Done[R]]],
         state: S,
         /,
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> Awaited[R]: ...
     @overload  # mypy does not infer None for R
-    def repeat(
+    def repeat[S, **P](
         self,
-        round_: Callable[Concatenate["AsyncFlow", S, P], Awaited[S | Done[None]]],
+        round_: Callable[Concatenate[AsyncFlow, S, P], Awaited[S | Done[None]]],
         state: S,
         /,
         *args: P.args,
@@ -170,7 +166,9 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
     @overload
     def loop(self, *, state: Any = None, kind: Any = None) -> AsyncLoop[int]: ...
     @overload
-    def loop(self, items: Iterable[R], *, state: Any = None, kind: Any = None) -> AsyncLoop[R]: ...
+    def loop[R](
+        self, items: Iterable[R], *, state: Any = None, kind: Any = None
+    ) -> AsyncLoop[R]: ...
     def loop(
         self, items: Iterable[Any] | None = None, *, state: Any = None, kind: Any = None
     ) -> AsyncLoop[Any]:
@@ -241,10 +239,10 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
             raised = main.error
         return (main.result(), None) if raised is None else (None, raised)
 
-    def _call(self, effects: Effects[R]) -> Awaited[R]:
+    def _call[R](self, effects: Effects[R]) -> Awaited[R]:
         return PendingCall(self._drive(effects), self._replay.run)
 
-    async def _drive(self, effects: Effects[R]) -> R:
+    async def _drive[R](self, effects: Effects[R]) -> R:
         """Carry out the effects of a call, and return its result.
 
         `effects` is a generator without I/O. It yields each action that it needs, such as a write
@@ -475,17 +473,19 @@ class AsyncSteps:
     _options: StepOptions
 
     @overload
-    def step(
+    def step[**P, R](
         self, function: Callable[P, Awaited[R]], /, *args: P.args, **kwargs: P.kwargs
     ) -> Awaited[R]: ...
     @overload
-    def step(
+    def step[**P, R](
         self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> Awaited[R]: ...
     def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Run a step with these options; see `Flow.step`."""
         return self._flow._step(Step(function, args, kwargs, self._options))
 
-    def undo(self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
+    def undo[**P](
+        self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs
+    ) -> None:
         """Register an undo with these options; see `Flow.undo`."""
         self._flow._undo(Step(function, args, kwargs, self._options))

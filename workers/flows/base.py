@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from random import Random
-from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 from uuid import UUID
 
 from attrs import evolve
@@ -49,9 +49,6 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import check_signal_name
 from coord.workers.jobs.queries.waits import IndexedOutcome
 
-P = ParamSpec("P")
-Done = TypeVar("Done")  # None, or in an `async def` its awaitable
-Won = TypeVar("Won")  # likewise for a Winner
 PLAIN = StepOptions()
 Choice = OnSignal | JobHandle[Any] | AsyncJobHandle[Any] | timedelta | str | datetime
 CHOICES_MAX = 100
@@ -99,8 +96,11 @@ class _Unset(threading.Event):
         return super().wait(to_seconds("timeout", timeout))
 
 
-class FlowBase(DurableContext, Generic[Done, Won]):
-    """The context of a durable function; see Flow."""
+class FlowBase[Done, Won](DurableContext):
+    """The context of a durable function; see Flow.
+
+    `Done` is None, and `Won` is a `Winner`. In an `async def`, each is the awaitable of that.
+    """
 
     _replay: Replay
 
@@ -338,7 +338,9 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         )
         return winner
 
-    def undo(self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
+    def undo[**P](
+        self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs
+    ) -> None:
         """Register a step that runs if the job is cancelled or fails permanently.
 
         Undos run in reverse order. The job's `undo_for` option selects the errors that run them.

@@ -125,7 +125,7 @@ class DryRun:
             else:
                 loop.call_soon(self.on_flow_message, answer)
 
-    def if_cancelled(self) -> "DryRun | None":
+    def if_cancelled(self) -> DryRun | None:
         """Return a copy with a cancellation request; None if cancelled already or not started."""
         if self._cancel is not None or not self.job.is_durable:
             return None

@@ -22,7 +22,7 @@ class _Term(NamedTuple):
 
     kind: str
     operand: Any
-    owner: "_Term | None" = None
+    owner: _Term | None = None
 
 
 class _Handler(NamedTuple):
@@ -136,7 +136,7 @@ def _read_terms(instructions: Sequence[dis.Instruction]) -> list[_Term]:
 
 
 def _resolve_clause(clause: Sequence[_Term], frame: FrameType) -> list[type]:
-    return [cls for term in clause for cls in _iter_classes(_look_up(term, frame), _DEPTH_MAX)]
+    return [*_iter_classes(_look_up(term, frame), _DEPTH_MAX) for term in clause]
 
 
 def _look_up(term: _Term, frame: FrameType) -> Any:

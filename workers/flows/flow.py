@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import ExitStack, nullcontext
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Unpack, cast, overload
 
 from attrs import frozen
 
@@ -45,11 +45,6 @@ from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queries.waits import IndexedOutcome
 
-P = ParamSpec("P")
-R = TypeVar("R")
-D = TypeVar("D")
-S = TypeVar("S")
-
 
 class Flow(FlowBase[None, Winner]):
     """The context of a durable function. A first parameter of this type makes a job durable.
@@ -62,7 +57,7 @@ class Flow(FlowBase[None, Winner]):
     If the function catches that exception, its later calls and its result are ignored.
     """
 
-    def step(self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+    def step[**P, R](self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Run a function and record its result. In a replay, return the recorded result.
 
         The result is restored without validation. A result that cannot be stored suspends the job.
@@ -75,7 +70,7 @@ class Flow(FlowBase[None, Winner]):
         result: R = self._step(Step(function, args, kwargs, PLAIN))
         return result
 
-    def options(self, **changes: Unpack[StepChanges]) -> "Steps":
+    def options(self, **changes: Unpack[StepChanges]) -> Steps:
         """Return an object whose `step` and `undo` use these options.
 
             flow.options(max_attempts=3, hard_limit="1m").step(charge, order)
@@ -88,17 +83,17 @@ class Flow(FlowBase[None, Winner]):
     if TYPE_CHECKING:  # the overloads abbreviate the parts of the time limit
         # This comes first, because `time_limit` would accept a `default` of None or a number.
         @overload  # type: ignore[no-overload-impl]
-        def wait(
+        def wait[R, D](
             self, name: str, kind: type[R], *, default: D, **time_limit: TimeLimit
         ) -> R | D: ...
         @overload
-        def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> R: ...
+        def wait[R](self, name: str, kind: type[R], **time_limit: TimeLimit) -> R: ...
         @overload
         def wait(
             self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: TimeLimit
         ) -> Any: ...
 
-    def fan_out(self, calls: Iterable[Call[R]], *, concurrency: int) -> list[JobResult[R]]:
+    def fan_out[R](self, calls: Iterable[Call[R]], *, concurrency: int) -> list[JobResult[R]]:
         """Run child jobs with limited concurrency, and return their results in order.
 
         The function is replayed once, after all children have ended. A failed child does not stop
@@ -116,18 +111,18 @@ class Flow(FlowBase[None, Winner]):
         )
 
     @overload
-    def repeat(
+    def repeat[S, **P, R](
         self,
-        round_: Callable[Concatenate["Flow", S, P], S | Done[R]],
+        round_: Callable[Concatenate[Flow, S, P], S | Done[R]],
         state: S,
         /,
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> R: ...
     @overload  # mypy does not infer None for R
-    def repeat(
+    def repeat[S, **P](
         self,
-        round_: Callable[Concatenate["Flow", S, P], S | Done[None]],
+        round_: Callable[Concatenate[Flow, S, P], S | Done[None]],
         state: S,
         /,
         *args: P.args,
@@ -162,7 +157,7 @@ class Flow(FlowBase[None, Winner]):
     @overload
     def loop(self, *, state: Any = None, kind: Any = None) -> Loop[int]: ...
     @overload
-    def loop(self, items: Iterable[R], *, state: Any = None, kind: Any = None) -> Loop[R]: ...
+    def loop[R](self, items: Iterable[R], *, state: Any = None, kind: Any = None) -> Loop[R]: ...
     def loop(
         self, items: Iterable[Any] | None = None, *, state: Any = None, kind: Any = None
     ) -> Loop[Any]:
@@ -232,7 +227,7 @@ class Flow(FlowBase[None, Winner]):
             raise Misuse("only one thread can use a flow; enqueue child jobs to work in parallel")
         return super()._task_calls()
 
-    def _call(self, effects: Effects[R]) -> R:
+    def _call[R](self, effects: Effects[R]) -> R:
         """Carry out the effects of a call, and return its result."""
         try:
             effect = next(effects)
@@ -354,11 +349,13 @@ class Steps:
     _flow: Flow
     _options: StepOptions
 
-    def step(self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+    def step[**P, R](self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Run a step with these options; see `Flow.step`."""
         result: R = self._flow._step(Step(function, args, kwargs, self._options))
         return result
 
-    def undo(self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
+    def undo[**P](
+        self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs
+    ) -> None:
         """Register an undo with these options; see `Flow.undo`."""
         self._flow._undo(Step(function, args, kwargs, self._options))

@@ -34,7 +34,7 @@ def signal_names(function: Callable[..., object], module: str) -> set[str] | Non
 
 def _find_all_waits(function: Callable[..., object], module: str) -> list[SignalWait]:
     """Return all waits; "" stands for a name that is only known while the function runs."""
-    return [wait for helper in reachable([function], module) for wait in _find_direct_waits(helper)]
+    return [*_find_direct_waits(helper) for helper in reachable([function], module)]
 
 
 def _find_direct_waits(function: FunctionType) -> Iterator[SignalWait]:

@@ -18,7 +18,7 @@ For `months = flow.loop(items, state=...)`:
 import itertools
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import suppress
-from typing import Any, Generic, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from coord.errors import Misuse
 from coord.workers.flows.digests import digest_of
@@ -33,10 +33,8 @@ from coord.workers.flows.replay.loops import OWN_CLASSES, Loops, OpenLoop
 from coord.workers.flows.source import calling_frame, line_text
 from coord.workers.functions.classes import SCALARS
 
-T = TypeVar("T")
 
-
-class _Rounds(Generic[T]):
+class _Rounds[T]:
     """The state and checks that `Loop` and `AsyncLoop` share."""
 
     def __init__(
@@ -147,7 +145,7 @@ def _hash_while_iterating[T](loop: OpenLoop, items: Iterator[T]) -> Iterator[T]:
         loop.progress.items = digest
 
 
-class Loop(_Rounds[T]):
+class Loop[T](_Rounds[T]):
     """The rounds of `Flow.loop`; `state` is saved between them."""
 
     def __iter__(self) -> Iterator[T]:
@@ -158,7 +156,7 @@ class Loop(_Rounds[T]):
             yield item
 
 
-class AsyncLoop(_Rounds[T]):
+class AsyncLoop[T](_Rounds[T]):
     """The rounds of `AsyncFlow.loop`; `state` is saved between them."""
 
     _begun: tuple[OpenLoop, Iterator[T]] | None

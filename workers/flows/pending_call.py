@@ -4,16 +4,15 @@ import dis
 import sys
 from collections.abc import Coroutine, Generator
 from types import CoroutineType
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import calling_frame, line_text
 
-R = TypeVar("R")
 _MISSING_AWAIT = "`await` is missing before a call of the flow"
 
 
-class PendingCall(Coroutine[Any, Any, R]):
+class PendingCall[R](Coroutine[Any, Any, R]):
     """A coroutine that must neither be tested for truth nor be a statement by itself.
 
     Otherwise the function would skip a step or an approval, and Python would only warn.

@@ -41,16 +41,14 @@ async def refuse_plaintext(
     catalog = await read_catalog(job_space.client, job_space.places)
     declarations = list(_find_declarations(catalog, status.name if status else job))
     if is_job_hidden and not declarations:  # it may be any durable function of any queue
-        published = (
-            parameters for release in catalog.published for parameters in release.functions.values()
-        )
+        published = (*release.functions.values() for release in catalog.published)
         declarations = [parameters for parameters in published if parameters.version]
     # A function that requires encryption would drop even a signal that has no value.
     if any(parameters.requires_seal for parameters in declarations):
         raise Misuse(f"job {job} requires encryption; specify its application with -A")
     args = status.job.args if status and status.job else ()
     codec_names = [arg.removeprefix(MARK) for arg in args if arg.startswith(MARK)]
-    codec_names += [name for parameters in declarations for name in parameters.codecs]
+    codec_names += [*parameters.codecs for parameters in declarations]
     is_unknown = catalog.is_hidden or (is_job_hidden and not declarations)
     if value is not None and is_unknown and not _has_encryption(codec_names):
         raise error_from(

@@ -32,7 +32,7 @@ def reachable(roots: Iterable[object], module: str) -> Iterator[FunctionType]:
             is_root or _is_application_module(target.__module__, module)
         ):
             yield target
-            names = {name for code in codes_of(target.__code__) for name in code.co_names}
+            names = {*code.co_names for code in codes_of(target.__code__)}
             references = [*closure_of(target).values(), *map(target.__globals__.get, names)]
             references += [sys.modules.get(module_name) for module_name in _find_imports(target)]
             modules = (
@@ -101,9 +101,7 @@ def import_ahead(roots: Iterable[object], module: str) -> bool:
     tried = set[str]()
     initial_module_count = len(sys.modules)
     while True:
-        module_names = {
-            name for function in reachable(roots, module) for name in _find_imports(function)
-        }
+        module_names = {*_find_imports(function) for function in reachable(roots, module)}
         if not (missing := sorted(module_names - tried - sys.modules.keys())):
             return len(sys.modules) > initial_module_count
         tried.update(missing)

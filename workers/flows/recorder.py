@@ -12,13 +12,13 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Protocol, cast
 
-import structlog
 from attrs import Factory, define
 from msgspec.structs import replace
 
 from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
@@ -100,7 +100,7 @@ FAILED_STEP_BYTES = 64 * 1024  # the room that a job needs to name the error of 
 CHILD_TTL_MS = 60_000
 LOST = "its claim was lost"
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 @define(eq=False)
@@ -511,7 +511,7 @@ class Recorder:
         """Build the operations that mark these jobs' runs as having steps, once per run."""
         unmarked_runs = (run_of(held.job) for held in batch if not self.flow_claim(held).is_noted)
         runs = {(run.schedule, run.number): run for run in unmarked_runs if run}.values()
-        return [op for run in runs for op in note_steps(self._store.places, run, has_steps=True)]
+        return [*note_steps(self._store.places, run, has_steps=True) for run in runs]
 
     def _handle_refusal(self, flow_claims: list[FlowClaim], error: CoordError) -> None:
         """Retry a refused batch one write at a time; if it had only one, refuse that job."""
@@ -769,9 +769,7 @@ class Recorder:
         needed = set[JobId]()
         async for page in Pages(self._client, prefix, limit=JOBS_AT_ONCE):
             for kv in page.kvs:
-                awaited_jobs = {
-                    job for job_list in decode_awaited(kv.value) for job in job_list
-                } & jobs
+                awaited_jobs = {*job_list for job_list in decode_awaited(kv.value)} & jobs
                 if (
                     awaited_jobs - needed
                     and (waiter := job_under(prefix, kv.key))
@@ -830,7 +828,7 @@ def _build_change_op(keys: FlowKeys, change: Change) -> TxnOp:
 
 def _collect_final_puts(flow_claim: FlowClaim, claimed_key: bytes) -> list[TxnOp] | None:
     """Return the unanswered writes of a job if they are a few small puts; else None."""
-    pending_ops = [op for pending_write in flow_claim.writes for op in pending_write.ops]
+    pending_ops = [*pending_write.ops for pending_write in flow_claim.writes]
     puts = [op for op in pending_ops if type(op) is Put]
     size_bytes = sum(len(op.value) for op in puts)
     if len(puts) < len(pending_ops) or len(puts) > LAST_OPS_MAX or size_bytes > LAST_BYTES_MAX:

@@ -169,7 +169,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         """The meaning of the record's note, whichever release wrote it; see `note_codes`."""
         return self.note_code or note_codes.code_of_old_note(self.note)
 
-    def with_note(self, note: str, code: str = note_codes.OTHER) -> "Record":
+    def with_note(self, note: str, code: str = note_codes.OTHER) -> Record:
         """Return a copy with another note and its code; "" removes both."""
         return msgspec.structs.replace(self, note=note, note_code=code if note else "")
 

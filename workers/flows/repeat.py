@@ -24,7 +24,7 @@ WATCHED_BYTES = 64 * 1024  # compared per round, on average
 
 
 @frozen
-class Done(Generic[T_co]):
+class Done(Generic[T_co]):  # noqa: UP046  # checkers would not infer its variance
     """Returned by the last round of `Flow.repeat`, whose result is `value`."""
 
     value: T_co = None  # type: ignore[assignment]

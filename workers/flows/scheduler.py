@@ -19,7 +19,7 @@ import itertools
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext, suppress
 from types import CodeType, FrameType
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
@@ -35,7 +35,6 @@ QUIET_TURNS = 4  # of the event loop; a result passes one `gather` or callback p
 TURNS_MAX = 100  # for tasks that never rest
 GRACE_S = 2.0  # for tasks that await something else, before the function is suspended anyway
 POLL_MS = 1_000  # while steps run, other tasks poll for their signals and jobs so often at most
-R = TypeVar("R")
 
 
 class Scheduler:
@@ -90,7 +89,7 @@ class Scheduler:
 
     # --- tasks ---
 
-    def start(
+    def start[R](
         self,
         work: Coroutine[Any, Any, R],
         task_calls: TaskCalls,

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from itertools import islice
 from types import CodeType, FrameType
 
-from coord import workers
+from coord.workers import child_protocol
 from coord.workers.child_protocol import sendable
 
-OURS = (os.path.dirname(workers.__file__) + os.sep, os.path.dirname(__file__) + os.sep)
+OURS = (os.path.dirname(child_protocol.__file__) + os.sep, os.path.dirname(__file__) + os.sep)
 LIBRARIES = (*{sysconfig.get_path(name) + os.sep for name in ("stdlib", "purelib")}, *OURS)
 
 

@@ -210,7 +210,7 @@ def _collect_captured_variables(
     )
     if is_outside:
         return
-    owner_variables = {name for outer in owners for name in outer.co_cellvars}
+    owner_variables = {*outer.co_cellvars for outer in owners}
     defaults = {
         name: default
         for name, default in _get_defaults(function).items()

@@ -160,11 +160,7 @@ class FlowView:
 
     def answered_waits(self) -> list[str]:
         """Return the names of the waits for which a signal is stored, but not read yet."""
-        return [
-            name
-            for signal, count in self.signals.items()
-            for name in self._list_waits(signal)[:count]
-        ]
+        return [*self._list_waits(signal)[:count] for signal, count in self.signals.items()]
 
     def next_wait(self, signal: str, now_unix_ms: int) -> str:
         """Return the name of the wait that a signal sent now would answer; "" if there is none."""
@@ -303,7 +299,7 @@ class FlowStore:
         keys = FlowKeys(self._places, await resolved(self._jobs.job_space, job_id))
         read = ops.get(keys.prefix + (RECORDS + POSITIONS).encode(), prefix=True)
         reply = await self._client.txn([ops.missing(keys.history)], [read])
-        kvs = [kv for range_reply in range_replies(reply) for kv in range_reply.kvs]
+        kvs = [*range_reply.kvs for range_reply in range_replies(reply)]
         records = filter(None, (decode_record(kv.value) for kv in kvs))
         saved = (record for record in records if record.attempts or record.value != NOTHING)
         latest_record = max(saved, key=lambda record: record.order, default=None)

@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from enum import Enum, auto
 from types import FrameType
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from coord.process.private_apis import foreign
 from coord.workers.flows.base import current_task_calls
@@ -25,9 +25,8 @@ from coord.workers.flows.source import LIBRARIES, line_text
 from coord.workers.functions.context import body_here
 
 _WAITS_FOR_TASKS = ("asyncio.tasks", "asyncio.taskgroups", "asyncio.locks", "asyncio.queues")
-R = TypeVar("R")
 
-task_here: ContextVar["FlowTask[Any] | None"] = ContextVar("task of a flow", default=None)
+task_here: ContextVar[FlowTask[Any] | None] = ContextVar("task of a flow", default=None)
 
 
 class Supervisor(Protocol):
@@ -47,7 +46,7 @@ class Supervisor(Protocol):
         """Note that a task has run."""
         ...
 
-    def ended(self, task: "FlowTask[Any]", error: BaseException) -> None:
+    def ended(self, task: FlowTask[Any], error: BaseException) -> None:
         """Note that a task has ended."""
         ...
 
@@ -63,7 +62,7 @@ class Activity(Enum):
     RESULT = auto()  #: its call has had its effect, and must return
 
 
-class FlowTask(asyncio.Task[R]):
+class FlowTask[R](asyncio.Task[R]):
     """A task that was started in the body of a durable function.
 
     Attributes:
@@ -132,12 +131,12 @@ class FlowTask(asyncio.Task[R]):
         ancestors = list(self.ancestors())
         return Handlers(
             places,
-            [frame for ancestor in ancestors for frame in ancestor.frames()],
+            [*ancestor.frames() for ancestor in ancestors],
             is_subtask=bool(ancestors),
             is_gathered=any(task.is_gathered for task in (self, *ancestors)),
         )
 
-    def ancestors(self) -> Iterator["FlowTask[Any]"]:
+    def ancestors(self) -> Iterator[FlowTask[Any]]:
         """Yield the task's parent, that task's parent, and so on."""
         ancestor = self.parent
         while ancestor is not None:
@@ -294,7 +293,7 @@ class FlowTask(asyncio.Task[R]):
         return frames[-1].f_globals.get("__name__") not in _WAITS_FOR_TASKS
 
 
-class _Observed(Coroutine[Any, Any, R]):
+class _Observed[R](Coroutine[Any, Any, R]):
     """A coroutine that is resumed through a function."""
 
     def __init__(self, work: Coroutine[Any, Any, R], resume: Callable[..., Any]) -> None:

@@ -25,7 +25,7 @@ class _Redaction(IntEnum):
     TEXTS = 1  #: its numbers only measure something, as in "max_tokens"
     ALL = 2
 
-    def under(self, name: object) -> "_Redaction":
+    def under(self, name: object) -> _Redaction:
         """Return the secrecy of the field `name` within a value that has this secrecy."""
         if not mentions_secret(str(name)):
             return self

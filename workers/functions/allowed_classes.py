@@ -44,7 +44,7 @@ class Member:
         count = len(plain_items)
         if _is_typed_dict(self.cls):
             hints = _resolve_hints(self.hint, self.cls)
-            return [hint for key in plain_items[::2] for hint in (str, hints.get(str(key), Any))]
+            return [*(str, hints.get(str(key), Any)) for key in plain_items[::2]]
         if self.container is dict:
             return [*arguments, Any, Any][:2] * (count // 2)
         if self.container is tuple and ... not in arguments:
@@ -210,7 +210,7 @@ def items_of(container: Any, kind: type) -> list[Any]:
     if kind in (list, tuple):
         return items
     items = [items[index] for index in canonical_order(list(map(to_plain, items)))]
-    return [part for key in items for part in (key, container[key])] if kind is dict else items
+    return [*(key, container[key]) for key in items] if kind is dict else items
 
 
 def class_name(cls: type) -> str:
@@ -300,7 +300,7 @@ def _resolve_hints(hint: Any, cls: type) -> dict[str, Any]:
         with suppress(Exception):
             hints = typing.get_type_hints(ancestor, include_extras=True)
             break
-    bases = [base for ancestor in cls.__mro__ for base in vars(ancestor).get("__orig_bases__", ())]
+    bases = [*vars(ancestor).get("__orig_bases__", ()) for ancestor in cls.__mro__]
     values: dict[Any, Any] = {}
     for generic in (hint, *bases):
         variables = getattr(typing.get_origin(generic), "__parameters__", ())

@@ -8,7 +8,6 @@ from contextlib import suppress
 from datetime import date, datetime
 from enum import Enum
 from functools import cached_property
-from types import MappingProxyType
 from typing import Any
 
 import msgspec
@@ -51,7 +50,7 @@ from coord.workers.jobs.fields.type_notes import (
 log = logging.getLogger("coord.workers")
 _SCALAR_TYPES = frozenset({bool, int, float, str, bytes})
 _Kind = inspect.Parameter
-_NONE_NOTED: Mapping[str, object] = MappingProxyType({})
+_NONE_NOTED: Mapping[str, object] = frozendict()
 
 
 class Signature:

@@ -12,7 +12,7 @@ import types
 import typing
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from functools import reduce
-from typing import Any, NoReturn, ParamSpec, Protocol, TypeVar, overload
+from typing import Any, NoReturn, Protocol, overload
 
 from attrs import frozen
 
@@ -29,9 +29,6 @@ from coord.workers.jobs.fleet.functions import Batching
 SIZE_MAX = 10_000
 WAIT_MS_MAX = 3_600_000  # a worker holds the jobs meanwhile; a gate waits longer, in the store
 
-P = ParamSpec("P")
-R = TypeVar("R")
-T = TypeVar("T")
 
 Steps = Generator[object, object, object]
 """One job of a `def`: yields its item, is sent its result or thrown its error, and returns."""
@@ -276,19 +273,19 @@ class _ItemSignature(Signature):
         return self._check_outcomes.declared("return")
 
 
-Taking = Callable[[list[T]], R] | Callable[[Context, list[T]], R]
+type Taking[T, R] = Callable[[list[T]], R] | Callable[[Context, list[T]], R]
 """A batch function, with or without a context."""
 
 
-class DeclaringBatch(Protocol[P, T]):
+class DeclaringBatch[**P, T](Protocol):
     """`@app.batch(...)`: takes a function, sync or async, and returns the job."""
 
     @overload
-    def __call__(
+    def __call__[R](
         self, function: Taking[T, Coroutine[Any, Any, Sequence[R | BaseException]]]
     ) -> JobType[P, R]: ...
     @overload
-    def __call__(self, function: Taking[T, Sequence[R | BaseException]]) -> JobType[P, R]: ...
+    def __call__[R](self, function: Taking[T, Sequence[R | BaseException]]) -> JobType[P, R]: ...
     @overload
     def __call__(
         self, function: Taking[T, Coroutine[Any, Any, None] | None]

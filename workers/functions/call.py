@@ -39,7 +39,7 @@ _encoder = msgspec.json.Encoder(order="deterministic")
 
 Defaults = Mapping[str, object]
 """The default values of a function's parameters, converted to built-in types."""
-NO_DEFAULTS: Defaults = {}  # not a MappingProxyType, because calls can be copied
+NO_DEFAULTS: Defaults = frozendict()
 
 
 class SetArguments(NotedArguments):
@@ -261,7 +261,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 @frozen
-class Call(Generic[R_co]):
+class Call(Generic[R_co]):  # noqa: UP046  # checkers would not infer its variance
     """A job function with its arguments and options, for `enqueue_many` and `Context.spawn`.
 
     Attributes:
@@ -288,7 +288,7 @@ class Call(Generic[R_co]):
     declared: JobOptions | None = attrs.field(default=None, eq=False, repr=False)
     defaults: Defaults = attrs.field(default=NO_DEFAULTS, eq=False, repr=False)
 
-    def with_headers(self, headers: Mapping[str, str]) -> "Call[R_co]":
+    def with_headers(self, headers: Mapping[str, str]) -> Call[R_co]:
         """Return a copy with additional headers, replacing headers that have the same names."""
         options = attrs.evolve(self.options, headers={**self.options.headers, **headers})
         return attrs.evolve(self, options=options)
@@ -344,7 +344,7 @@ def _make_grouping_key(call: Call[Any]) -> tuple[object, ...]:
 class EnqueueHook(Protocol):
     """The methods of `Hooks` that are called when jobs are enqueued."""
 
-    def around_enqueue(self, sending: "Sending") -> AbstractContextManager[object]:
+    def around_enqueue(self, sending: Sending) -> AbstractContextManager[object]:
         """Return a context manager to enqueue the calls in."""
 
     def before_enqueue(self, call: Call[object]) -> Call[object]:

@@ -143,7 +143,7 @@ class Catalog:
 
     def all_options(self) -> dict[str, JobOptions]:
         """Return the declared options of every known function, by its name."""
-        names = {name for release in self.published for name in release.functions}
+        names = {*release.functions for release in self.published}
         names.update(self.app.names if self.app else ())
         return {name: options for name in sorted(names) if (options := self.options(name))}
 

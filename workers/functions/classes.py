@@ -30,7 +30,7 @@ from coord.workers.functions.pydantic_types import missing_sentinel
 from coord.workers.functions.qualified_names import find_loaded, qualified_name
 
 _moved_classes: dict[str, type] = {}
-FACTORY: Any = object()  # stands for the default of a field that a function makes
+FACTORY: Any = sentinel("FACTORY")  # stands for the default of a field that a function makes
 SCALARS = frozenset((type(None), bool, int, float, str, bytes))
 UNIONS = (typing.Union, types.UnionType)
 _COLLECTIONS: dict[str, Any] = {cls.__name__: cls for cls in (list, tuple, set, frozenset, deque)}

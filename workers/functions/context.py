@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 from itertools import islice
-from typing import TYPE_CHECKING, Any, ClassVar, Protocol
+from typing import Any, ClassVar, Protocol
 
 import msgspec
 from attrs import frozen
@@ -32,10 +32,8 @@ from coord.workers.jobs.fields.limit_names import limit_name
 from coord.workers.jobs.fields.type_notes import without_notes
 from coord.workers.jobs.job import WAITS_FOR, Job, JobId
 from coord.workers.jobs.run_info import RunInfo, is_shared_by_runs, run_of
-
-if TYPE_CHECKING:
-    from coord.workers.child_protocol import Tail
-    from coord.workers.jobs.queries.waits import IndexedOutcome
+lazy from coord.workers.child_protocol import Tail
+lazy from coord.workers.jobs.queries.waits import IndexedOutcome
 
 
 class Retry(Exception):
@@ -182,7 +180,7 @@ class Link(Protocol):
         """
         ...
 
-    def has_lost_program(self, log: "Tail") -> bool:
+    def has_lost_program(self, log: Tail) -> bool:
         """Return whether the SIGTERM that stops the worker also ended a subprocess of the job.
 
         `log` is the log of the job or step, which tracks the subprocesses that it has started.
@@ -728,7 +726,7 @@ class DurableContext(Context):
 
     def _endings_recorded(
         self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
-    ) -> Iterator[list["IndexedOutcome"]]:
+    ) -> Iterator[list[IndexedOutcome]]:
         """Wait for jobs without using a slot, and yield their recorded outcomes.
 
         Unless `as_ended` is set, all outcomes come in one batch, in the order of `jobs`.
@@ -737,7 +735,7 @@ class DurableContext(Context):
 
     def _endings_recorded_async(
         self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
-    ) -> AsyncIterator[list["IndexedOutcome"]]:
+    ) -> AsyncIterator[list[IndexedOutcome]]:
         """Yield the recorded outcomes of jobs; the async form of `endings_recorded`."""
         raise self._build_sync_mismatch_error()
 

@@ -2,17 +2,15 @@
 
 from collections.abc import AsyncGenerator, Coroutine
 from contextlib import aclosing
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.workers.jobs.store import JobStore
-
-T = TypeVar("T")
 
 
 class DrivenStore(JobStore):
     """A job store that runs jobs only during waits that go through `awaited`."""
 
-    async def awaited(self, work: Coroutine[Any, Any, T]) -> T:
+    async def awaited[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Return the result of `work`, and run the jobs that it may wait for."""
         raise NotImplementedError
 

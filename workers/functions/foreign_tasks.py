@@ -1,20 +1,17 @@
 """Accepts the tasks of another framework, which is Django, in place of job functions."""
 
 from collections.abc import Callable
-from typing import Any, ParamSpec, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 from coord.errors import Misuse
 from coord.workers.functions.function import JobType
 
-P = ParamSpec("P")
-R_co = TypeVar("R_co", covariant=True)
 
-
-class ForeignTask(Protocol[P, R_co]):
+class ForeignTask[**P, R](Protocol):
     """A task of Django, as type checkers see it."""
 
     @property
-    def func(self) -> Callable[P, R_co]:
+    def func(self) -> Callable[P, R]:
         """The task's function."""
         ...
 

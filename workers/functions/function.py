@@ -8,11 +8,8 @@ from types import CodeType
 from typing import (
     TYPE_CHECKING,
     Any,
-    Generic,
     Literal,
-    ParamSpec,
     Protocol,
-    TypeVar,
     Unpack,
     get_args,
 )
@@ -44,15 +41,8 @@ from coord.workers.jobs.calls.options import ARGS, JobOptions, refuse_field_name
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.queries.queue_patterns import best_match
-
-if TYPE_CHECKING:
-    from coord.workers.jobs.store import JobStore
-
-
-P = ParamSpec("P")
-R = TypeVar("R")
-Q = ParamSpec("Q")
-S = TypeVar("S")
+lazy from coord.workers.jobs.queries.business_keys import find_by_key, has_other_values
+lazy from coord.workers.jobs.store import JobStore
 
 
 class Enqueuer(Protocol):
@@ -60,24 +50,24 @@ class Enqueuer(Protocol):
 
     codecs: Codecs | None
 
-    def enqueue(self, call: Call[R]) -> JobHandle[R]:
+    def enqueue[R](self, call: Call[R]) -> JobHandle[R]:
         """Enqueue a call, blocking."""
         ...
 
-    async def enqueue_async(self, call: Call[R]) -> AsyncJobHandle[R]:
+    async def enqueue_async[R](self, call: Call[R]) -> AsyncJobHandle[R]:
         """Enqueue a call."""
         ...
 
-    async def store(self) -> "JobStore":
+    async def store(self) -> JobStore:
         """Return the job store for the running event loop."""
         ...
 
-    def wait(self, work: Coroutine[Any, Any, R]) -> R:
+    def wait[R](self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine, blocking."""
         ...
 
 
-class JobType(Generic[P, R]):
+class JobType[**P, R]:
     """A declared job function. A direct call runs it here; `enqueue` runs it on a worker."""
 
     def __init__(
@@ -133,7 +123,7 @@ class JobType(Generic[P, R]):
     def __repr__(self) -> str:
         return f"<job {self.name}>"
 
-    def options(self, **changes: Unpack[OptionChanges]) -> "JobType[P, R]":
+    def options(self, **changes: Unpack[OptionChanges]) -> JobType[P, R]:
         """Return the same job function with some options changed, for one call or for many.
 
             send.options(delay="10m", priority=9).enqueue("ann@example.org")
@@ -275,9 +265,6 @@ class JobType(Generic[P, R]):
             unique = unique_hash(self.name, options.queue, options.unique, key_args, codecs)
         except TypeError as error:
             raise BadArguments(f"{self.name}: cannot compute its unique key: {error}") from error
-        # Imported on first use, so that declaring jobs does not load the job store.
-        from coord.workers.jobs.queries.business_keys import find_by_key, has_other_values
-
         store = await self._app.store()
         status = await find_by_key(store.job_space, unique)
         if status is None and (old_args := former_key_arguments(args, args, key_args)):
@@ -296,7 +283,7 @@ class JobType(Generic[P, R]):
 
 if TYPE_CHECKING:
 
-    class Declared(JobType[P, R], Generic[P, R, Q, S]):
+    class Declared[**P, R, **Q, S](JobType[P, R]):
         """A JobType whose direct call takes Q and returns S: with context and coroutine, if any."""
 
         def __call__(self, *args: Q.args, **kwargs: Q.kwargs) -> S:
@@ -406,7 +393,7 @@ class Origin:
     _spec: object
 
     @classmethod
-    def of(cls, function: Callable[..., Any]) -> "Origin":
+    def of(cls, function: Callable[..., Any]) -> Origin:
         """Return the origin of a function."""
         unwrapped = inspect.unwrap(function)
         name = (getattr(unwrapped, "__module__", ""), getattr(unwrapped, "__qualname__", ""))
@@ -422,7 +409,7 @@ class Origin:
         code = self._code
         return f"{os.path.basename(code.co_filename)}:{code.co_firstlineno}" if code else str(self)
 
-    def replaces(self, former: "Origin") -> bool:
+    def replaces(self, former: Origin) -> bool:
         """Return whether this is `former` declared again, rather than a name conflict."""
         new_code = self._code
         former_code = former._code

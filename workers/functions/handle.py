@@ -24,10 +24,12 @@ from collections.abc import (
 )
 from contextlib import aclosing, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 from attrs import frozen
+lazy import rich.progress
+lazy from rich.console import Console
 
 from coord.aliases import Duration, to_seconds
 from coord.client.concurrency.event_loop import refuse_to_stop_loop
@@ -49,23 +51,25 @@ from coord.workers.jobs.fields.names import DEFAULT_STREAM
 from coord.workers.jobs.fields.type_notes import NotedValue, encode_note, without_sent_objects
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.states import State
+lazy from coord.recipes.progress import Progress
+lazy from coord.workers.functions.driven import driven
+lazy from coord.workers.functions.job_log import AttemptLog, LogReader
+lazy from coord.workers.functions.publications import (
+    StreamItem,
+    follow_state,
+    follow_stream,
+    read_state,
+)
+lazy from coord.workers.jobs.queries.lookup import find_moved
+lazy from coord.workers.jobs.queries.status import JobStatus
+lazy from coord.workers.jobs.queries.waits import IndexedOutcome, time_limit
+lazy from coord.workers.jobs.store import JobStore
 
-# Modules that need the job store are imported on first use, so that declaring jobs is quick.
-if TYPE_CHECKING:
-    from coord.recipes.progress import Progress
-    from coord.workers.functions.job_log import AttemptLog
-    from coord.workers.functions.publications import StreamItem
-    from coord.workers.jobs.queries.status import JobStatus
-    from coord.workers.jobs.queries.waits import IndexedOutcome
-    from coord.workers.jobs.store import JobStore
-
-R = TypeVar("R")
-T = TypeVar("T")
 Reach = Callable[[], Awaitable["JobStore"]]
 """Returns a job store, which it may have to connect first."""
 
 
-class AsyncJobHandle(Generic[R]):
+class AsyncJobHandle[R]:
     """An enqueued job, for asyncio. Await its `result`, `status`, `progress` or `cancel`."""
 
     _find_signal_warning: Callable[[JobId, str], Coroutine[Any, Any, str]] | None = None
@@ -73,7 +77,7 @@ class AsyncJobHandle(Generic[R]):
 
     def __init__(
         self,
-        store: "JobStore | Reach",
+        store: JobStore | Reach,
         job_id: JobId,
         returns: Any = Any,
         *,
@@ -91,7 +95,7 @@ class AsyncJobHandle(Generic[R]):
         def __getattr__(self, name: str) -> Any:
             return missing_attribute(self, name, OF_HANDLE)
 
-    async def status(self) -> "JobStatus":
+    async def status(self) -> JobStatus:
         """Return the job's current `state`, `attempt` and other details, without waiting.
 
         The details include its arguments, errors and log, so do not send them to a browser. Use
@@ -100,8 +104,6 @@ class AsyncJobHandle(Generic[R]):
         Raises:
             UnknownJob: the job does not exist, or its result has expired.
         """
-        from coord.workers.jobs.queries.lookup import find_moved
-
         return await find_moved((await self._get_store()).job_space, self.id)
 
     async def wait(self, timeout: Duration | None = None) -> JobOutcome:
@@ -122,8 +124,6 @@ class AsyncJobHandle(Generic[R]):
             return _get_single_outcome(
                 [batch async for batch in body._endings_recorded_async([self.id], timeout_s)]
             )
-        from coord.workers.jobs.queries.waits import time_limit
-
         store = await self._get_store()
         with waiting_for_jobs(), report_wait(str(self.id), timeout_s):
             try:
@@ -224,8 +224,6 @@ class AsyncJobHandle(Generic[R]):
             Undecodable, StorageUnavailable: the codecs cannot read it.
         """
         refuse_in_body("get_state")
-        from coord.workers.functions.publications import read_state
-
         stored = await read_state(await self._get_store(), self.id, name)
         return default if stored is None else await self._decode_published(name, stored, kind)
 
@@ -246,10 +244,6 @@ class AsyncJobHandle(Generic[R]):
             JobFailed: the job ended unsuccessfully without setting such a value.
             Refused: the job succeeded without setting such a value.
         """
-        from coord.workers.functions.driven import driven
-        from coord.workers.functions.publications import follow_state
-        from coord.workers.jobs.queries.waits import time_limit
-
         refuse_in_body("wait_for_state")
         store = await self._get_store()
         values = driven(store, follow_state(store, self.id, name))
@@ -271,7 +265,7 @@ class AsyncJobHandle(Generic[R]):
 
     async def stream(
         self, name: str = DEFAULT_STREAM, kind: Any = Any, *, offset: int = 0
-    ) -> AsyncGenerator["StreamItem[Any]"]:
+    ) -> AsyncGenerator[StreamItem[Any]]:
         """Yield what the steps of a durable function emit, in order, until the job has ended.
 
         Args:
@@ -286,9 +280,6 @@ class AsyncJobHandle(Generic[R]):
                 step.
             Undecodable, StorageUnavailable: the codecs cannot read a value.
         """
-        from coord.workers.functions.driven import driven
-        from coord.workers.functions.publications import StreamItem, follow_stream
-
         refuse_in_body("stream")
         store = await self._get_store()
         async with aclosing(driven(store, follow_stream(store, self.id, name, offset))) as batches:
@@ -297,7 +288,7 @@ class AsyncJobHandle(Generic[R]):
                     value = await self._decode_published(name, item.value, kind)
                     yield StreamItem(value, item.offset, item.step, item.index)
 
-    async def logs(self) -> list["AttemptLog"]:
+    async def logs(self) -> list[AttemptLog]:
         """Return the log of each attempt, oldest first, including one that is still running.
 
         Each item has the stored output as `text`, and the attempt's number and error in `attempt`.
@@ -306,8 +297,6 @@ class AsyncJobHandle(Generic[R]):
             UnknownJob: the job does not exist, or its result has expired.
             Refused: the job is running, and the user may not follow its log.
         """
-        from coord.workers.functions.job_log import LogReader
-
         refuse_in_body("logs")
         return await LogReader(await self._get_store(), await self.status(), self.codecs).read_all()
 
@@ -320,9 +309,6 @@ class AsyncJobHandle(Generic[R]):
             UnknownJob: the job does not exist, or its result has expired.
             Refused: the job is running, and the user may not follow its log.
         """
-        from coord.workers.functions.driven import driven
-        from coord.workers.functions.job_log import LogReader
-
         refuse_in_body("follow_logs")
         store = await self._get_store()
         reader = LogReader(store, await self.status(), self.codecs)
@@ -330,13 +316,11 @@ class AsyncJobHandle(Generic[R]):
             async for text in texts:
                 yield text
 
-    async def progress(self) -> "Progress | None":
+    async def progress(self) -> Progress | None:
         """Return `done`, `total` and `message` from the job's last `ctx.progress` call.
 
         Returns None if the job has reported nothing, or is neither running nor snoozed.
         """
-        from coord.recipes.progress import Progress
-
         store = await self._get_store()
         kv = only(await store.client.get(store.places.progress + str(self.id).encode()))
         if kv is None:
@@ -363,12 +347,12 @@ class AsyncJobHandle(Generic[R]):
         except (msgspec.ValidationError, TypeError) as error:
             raise Misuse(f"{name} of job {self.id}: {error}") from None
 
-    async def _get_store(self) -> "JobStore":
+    async def _get_store(self) -> JobStore:
         """Return the job store, connecting first if necessary."""
         return await self._store() if callable(self._store) else self._store
 
 
-def _get_single_outcome(batches: list[list["IndexedOutcome"]]) -> JobOutcome:
+def _get_single_outcome(batches: list[list[IndexedOutcome]]) -> JobOutcome:
     """Return the only outcome in `batches`, or raise the exception in its place."""
     (((_, outcome),),) = batches
     if isinstance(outcome, Exception):
@@ -390,7 +374,7 @@ def plain_signal(name: str, value: object, codecs: Codecs | None) -> object:
         raise Misuse(f"signal {name} cannot be stored: {error}") from None
 
 
-class JobHandle(Generic[R]):
+class JobHandle[R]:
     """An enqueued job. Wait for its `result`, read its `status` or `progress`, or `cancel` it.
 
     Keep the string `id` to get the handle again with `app.handle`. The methods block. In a
@@ -412,7 +396,7 @@ class JobHandle(Generic[R]):
         def __getattr__(self, name: str) -> Any:
             return missing_attribute(self, name, OF_HANDLE)
 
-    def status(self) -> "JobStatus":
+    def status(self) -> JobStatus:
         """Return the job's current `state`, `attempt` and other details, without waiting.
 
         The details include its arguments, errors and log, so do not send them to a browser. Use
@@ -548,7 +532,7 @@ class JobHandle(Generic[R]):
 
     def stream(
         self, name: str = DEFAULT_STREAM, kind: Any = Any, *, offset: int = 0
-    ) -> Generator["StreamItem[Any]"]:
+    ) -> Generator[StreamItem[Any]]:
         """Yield what the steps of a durable function emit, in order, until the job has ended.
 
         Args:
@@ -568,7 +552,7 @@ class JobHandle(Generic[R]):
         self._refuse_to_block_loop("stream")
         yield from self._iterate(self._handle.stream(name, kind, offset=offset))
 
-    def logs(self) -> list["AttemptLog"]:
+    def logs(self) -> list[AttemptLog]:
         """Return the log of each attempt, oldest first, including one that is still running.
 
         Each item has the stored output as `text`, and the attempt's number and error in `attempt`.
@@ -595,7 +579,7 @@ class JobHandle(Generic[R]):
         self._refuse_to_block_loop("follow_logs")
         yield from self._iterate(self._handle.follow_logs())
 
-    def _iterate(self, items: AsyncGenerator[T]) -> Generator[T]:
+    def _iterate[T](self, items: AsyncGenerator[T]) -> Generator[T]:
         """Yield from an async generator, blocking for each item; stop at a falsy one."""
 
         async def next_item() -> T | None:
@@ -612,7 +596,7 @@ class JobHandle(Generic[R]):
                 self._wait(close())
             raise
 
-    def progress(self) -> "Progress | None":
+    def progress(self) -> Progress | None:
         """Return `done`, `total` and `message` from the job's last `ctx.progress` call.
 
         Returns None if the job has reported nothing, or is neither running nor snoozed.
@@ -707,7 +691,7 @@ def missing(handle: AsyncJobHandle[Any] | JobHandle[Any], error: UnknownJob) -> 
 
 
 @frozen
-class JobResult(Generic[R]):
+class JobResult[R]:
     """The result of one job.
 
     Attributes:
@@ -746,7 +730,7 @@ class JobResult(Generic[R]):
 
 
 async def collected(
-    store: "JobStore",
+    store: JobStore,
     handles: Sequence[JobHandle[Any] | AsyncJobHandle[Any]],
     *,
     timeout_s: float | None,
@@ -780,7 +764,7 @@ async def collected(
 
 
 def build_job_results(
-    handles: Sequence[JobHandle[Any] | AsyncJobHandle[Any]], outcomes: list["IndexedOutcome"]
+    handles: Sequence[JobHandle[Any] | AsyncJobHandle[Any]], outcomes: list[IndexedOutcome]
 ) -> list[JobResult[Any]]:
     """Build a `JobResult` for each pair of an index into `handles` and an outcome."""
     return [_build_job_result(handles[index], outcome) for index, outcome in outcomes]
@@ -804,15 +788,14 @@ def _show_progress_bar(
     if not (shown and sys.stderr.isatty()):
         yield lambda indexed_results: None
         return
-    from rich import progress  # imported here because it is slow to import
-    from rich.console import Console
-
     failed_count = 0
     columns = (
-        progress.BarColumn(), progress.MofNCompleteColumn(), progress.TimeRemainingColumn(),
-        progress.TextColumn("{task.fields[failed]} failed"),
-    )  # fmt: skip
-    with progress.Progress(*columns, console=Console(stderr=True)) as display:
+        rich.progress.BarColumn(),
+        rich.progress.MofNCompleteColumn(),
+        rich.progress.TimeRemainingColumn(),
+        rich.progress.TextColumn("{task.fields[failed]} failed"),
+    )
+    with rich.progress.Progress(*columns, console=Console(stderr=True)) as display:
         bar = display.add_task("", total=total, failed=0)
 
         def advance(indexed_results: Sequence[tuple[int, JobResult[Any]]]) -> None:

@@ -1,13 +1,12 @@
 """The part of a job's status that a web application can show to the job's owner."""
 
-from typing import TYPE_CHECKING, Any, Literal, TypedDict, cast
+from typing import Any, Literal, TypedDict, cast
 
 from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.jobs.states import ENDED, State
-
-if TYPE_CHECKING:
-    from coord.recipes.progress import Progress
-    from coord.workers.jobs.queries.status import JobStatus
+lazy from coord.recipes.progress import Progress
+lazy from coord.workers.jobs.queries.child_progress import read_child_progress
+lazy from coord.workers.jobs.queries.status import JobStatus
 
 ProgressState = Literal["waiting", "running", "done", "dead", "cancelled", "expired"]
 
@@ -46,13 +45,8 @@ async def read_progress(handle: AsyncJobHandle[Any]) -> JobProgress:
     )
 
 
-async def read_shown_progress(
-    handle: AsyncJobHandle[Any], status: "JobStatus"
-) -> "Progress | None":
+async def read_shown_progress(handle: AsyncJobHandle[Any], status: JobStatus) -> Progress | None:
     """Return the job's own report, or else the progress of its children."""
-    # Imported late, like the job store.
-    from coord.workers.jobs.queries.child_progress import read_child_progress
-
     if status.state in ENDED:
         return None
     job_space = (await handle._get_store()).job_space

@@ -1,12 +1,10 @@
 """Attributes that are created on first use, so that a job pays only for what it uses."""
 
 from functools import cached_property
-from typing import TYPE_CHECKING, TypeVar
-
-T = TypeVar("T")
+from typing import TYPE_CHECKING
 
 
-class lazy(cached_property[T]):
+class lazy[T](cached_property[T]):
     """A `cached_property` that gives threads which race the same value, without a lock."""
 
     if not TYPE_CHECKING:

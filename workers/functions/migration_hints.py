@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
+lazy from difflib import get_close_matches
 
 from coord.errors import Misuse
 
@@ -104,8 +105,6 @@ def refuse_unknown_settings(given: Iterable[str], known: Collection[str]) -> Non
     """Raise Misuse for an argument that `App` does not take."""
     for name in given:
         if name not in known:
-            from difflib import get_close_matches
-
             close_matches = get_close_matches(name, known, n=1)
             fallback_hint = (
                 f"write {close_matches[0]}"

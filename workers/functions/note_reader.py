@@ -53,7 +53,7 @@ from coord.workers.jobs.fields.type_notes import (
     warn_of_lost_types,
 )
 
-UNREAD: Any = object()
+UNREAD: Any = sentinel("UNREAD")
 _TIMES = {class_name(cls): cls for cls in (date, datetime)}
 _ReadPart = Callable[[Any, Any, TypeNode | None], Any]
 
@@ -441,7 +441,7 @@ def _find_only_class(allowed: Allowed, node: TypeNode) -> Member | None:
 
 
 def _list_unordered_items(plain: Any) -> list[Any]:
-    return [part for pair in plain.items() for part in pair] if type(plain) is dict else list(plain)
+    return [*pair for pair in plain.items()] if type(plain) is dict else list(plain)
 
 
 def _instantiate(cls: Any, values: dict[str, object]) -> Any:

@@ -39,7 +39,7 @@ from coord.workers.functions.plain import is_dumped_by_pydantic
 from coord.workers.functions.pydantic_types import is_of_pydantic, missing_sentinel
 from coord.workers.jobs.fields.type_notes import SentObject, TypeNode
 
-UNKNOWN: Any = object()
+UNKNOWN: Any = sentinel("UNKNOWN")
 """Stands for an annotation that only the receiver knows, such as that of a signal."""
 
 

@@ -6,7 +6,7 @@ stand for, so a type checker compares each result with the parameter that gets i
 
 import inspect
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Generic, Literal, ParamSpec, TypedDict, TypeVar, Unpack, cast
+from typing import Any, Generic, Literal, TypedDict, TypeVar, Unpack, cast
 
 from coord.aliases import Duration, milliseconds
 from coord.errors import Misuse
@@ -28,13 +28,10 @@ from coord.workers.pipelines.spec import (
     StageWhen,
 )
 
-P = ParamSpec("P")
-T = TypeVar("T")
-R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
 
-class Output(Generic[R_co]):
+class Output(Generic[R_co]):  # noqa: UP046  # checkers would not infer its variance
     """A stage of a `PipelineBuilder`.
 
     Its methods return placeholders, which you pass as arguments to later stages.
@@ -60,7 +57,7 @@ class Output(Generic[R_co]):
         """Return a placeholder for the list of all results of this stage."""
         return cast("list[R_co]", Placeholder(self, self.name, "results"))
 
-    def each(self: "Output[Sequence[T]]") -> T:
+    def each[T](self: Output[Sequence[T]]) -> T:
         """Return a placeholder that creates one job per item of the lists this stage returns."""
         return cast("T", Placeholder(self, self.name, "each"))
 
@@ -104,7 +101,7 @@ class PipelineBuilder:
         self._stages: dict[str, Stage] = {}
         self._declared: list[str] = []
 
-    def stage(
+    def stage[**P, R](
         self,
         job: JobType[P, R] | ForeignTask[P, R],
         name: str = "",
@@ -141,7 +138,7 @@ class PipelineBuilder:
 
         return add
 
-    def calls(
+    def calls[R](
         self, name: str, calls: Iterable[Call[R]], **options: Unpack[StageOptions]
     ) -> Output[R]:
         """Add a stage with a fixed list of jobs.

@@ -75,7 +75,7 @@ def pipeline_as_data(pipeline: Pipeline, catalog: Catalog) -> Any:
     """Convert a pipeline to plain data, omitting options that equal the declared ones."""
     pipeline = map_calls(pipeline, lambda call, _: _as_input(call))
     plain = msgspec.to_builtins(pipeline, builtin_types=(bytes,))
-    calls = (call for stage in pipeline.stages for call in stage.calls)
+    calls = (*stage.calls for stage in pipeline.stages)
     for call, (_, call_data) in zip(calls, _iterate_call_data(plain), strict=True):
         declared = _apply_options(call, catalog.options(call.name) or JobOptions())
         for name in JobTemplate.__struct_fields__:
@@ -118,7 +118,7 @@ def _iterate_call_data(plain: Any) -> Iterator[tuple[str, dict[str, Any]]]:
 def encoded_pipeline(pipeline: Pipeline, catalog: Catalog) -> Pipeline:
     """Apply the application's codecs, if all jobs are its own and none is encoded yet."""
     app = catalog.app
-    calls = [call for stage in pipeline.stages for call in stage.calls]
+    calls = [*stage.calls for stage in pipeline.stages]
     if app is None or app.codecs is None or any(split_encoded(call.args)[1] for call in calls):
         return pipeline
     functions = {call.name: app._find(call.name) for call in calls}

@@ -7,7 +7,6 @@ sends no request while nothing changes.
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -27,10 +26,9 @@ from coord.workers.jobs.store import JobStore
 
 PAGE_ITEMS = 1_000
 OFFSET_MAX = 2**63
-T = TypeVar("T")
 
 
-class StreamItem(msgspec.Struct, Generic[T], frozen=True, array_like=True):
+class StreamItem[T](msgspec.Struct, frozen=True, array_like=True):
     """One item of a stream.
 
     Attributes:

@@ -14,7 +14,7 @@ from contextlib import (
     contextmanager,
 )
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeGuard, cast
+from typing import Any, TypeGuard, cast
 
 import msgspec
 from attrs import frozen
@@ -63,9 +63,8 @@ from coord.workers.jobs.fields.type_notes import (
 from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import OBJECT_JOURNAL_FORMAT, Job, JobId, own_args, type_notes_of
 from coord.workers.jobs.lifecycle.item_records import decode_record, outcome_of
-
-if TYPE_CHECKING:
-    from coord.workers.jobs.store import JobStore
+lazy from coord.workers.jobs.store import JobStore
+lazy from coord.workers.pipelines.results import named_results, read_referenced_results
 
 STORAGE_AGAIN_MS = 5_000
 STORAGE_STEP_MS = 250
@@ -122,7 +121,7 @@ class Runnable:
     unprotected: tuple[str, ...] = ()
     exclusive: bool = False
     module: str = ""
-    _store: Callable[[], Awaitable["JobStore"]] | None = None
+    _store: "Callable[[], Awaitable[JobStore]] | None" = None  # noqa: UP037  # stays lazy
     progress_timeout_ms: int = 0
     declaration: Declaration | None = None
 
@@ -169,13 +168,10 @@ class Runnable:
         job = running.job
         if notes := type_notes_of(job):
             args = with_argument_notes(dict(args), notes)
-        if job.group and job.is_staged:
-            from coord.workers.pipelines.results import named_results  # slow to import
-
-            if named_results(job):
-                if self.is_async:
-                    return self._call_with_stage_results(running, args)
-                args = self._wait(self._add_stage_results(running, args))
+        if job.group and job.is_staged and named_results(job):
+            if self.is_async:
+                return self._call_with_stage_results(running, args)
+            args = self._wait(self._add_stage_results(running, args))
         if self.codecs is None and self.batch is None and self._signature.has_plain_result():
             return self._call_within_hooks(running, args)
         return self._call_with_codecs(running, args)
@@ -184,8 +180,6 @@ class Runnable:
         self, running: Running, args: Mapping[str, object]
     ) -> Mapping[str, object]:
         """Return `args` plus the earlier stages' results that were too large for the job."""
-        from coord.workers.pipelines.results import read_referenced_results
-
         assert self._store is not None
         store = await self._store()
         results = await read_referenced_results(store.client, store.places, running.job)
@@ -224,7 +218,7 @@ class Runnable:
             return ""
         return self._signature.result_note(result, is_passed_on=running.job.is_staged)
 
-    def _make_codec(self, codecs: Codecs, running: Running) -> "_AttemptCodec":
+    def _make_codec(self, codecs: Codecs, running: Running) -> _AttemptCodec:
         write_note = partial(self._write_result_note, running)
         return _AttemptCodec(codecs, running, self.plain_result, self._requires_seal, write_note)
 

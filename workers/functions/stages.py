@@ -171,7 +171,7 @@ def with_codecs(pipeline: Pipeline, codecs: Codecs, plain_results: Container[str
         source_stages = [stage.for_each.stage] if stage.for_each else []
         source_stages += stage.collect.stages if stage.collect and stage.collect.arg else ()
         source_stages += stage.input_stages
-        for call in (call for name in source_stages for call in pipeline.stage(name).calls):
+        for call in (*pipeline.stage(name).calls for name in source_stages):
             if call.name not in plain_results:
                 detail = (
                     f"stage {stage.name!r}: the cluster passes the results of {call.name} to this"

@@ -49,7 +49,7 @@ class AllArguments:
     positional: tuple[str, ...]
 
     @classmethod
-    def in_scope(cls, scope: str, positional: Sequence[str]) -> "AllArguments":
+    def in_scope(cls, scope: str, positional: Sequence[str]) -> AllArguments:
         """Return the key for a scope of `Unique`. Other tasks have other names for a position."""
         return cls(tuple(positional) if scope == "job" else ())
 

@@ -1,7 +1,6 @@
 """Says why a job has not ended when a wait for it times out."""
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from coord.errors import CoordError
 from coord.workers.codecs.chain import Codecs
@@ -9,21 +8,17 @@ from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.error_kinds import last_failure
-
-if TYPE_CHECKING:
-    from coord.workers.jobs.store import JobStore
+lazy from coord.workers.jobs.store import JobStore
+lazy from coord.workers.pipelines.job_explanation import explain_job
+lazy from coord.workers.pipelines.store import PipelineStore
 
 EXPLAIN_S = 0.5  # the caller's time is already up
 
 
 async def explain_timeout(
-    error: TimeoutError, store: "JobStore", job_id: JobId, codecs: Codecs | None
+    error: TimeoutError, store: JobStore, job_id: JobId, codecs: Codecs | None
 ) -> TimeoutError:
     """Return an error that also says what a job waits for, where, and how it has last failed."""
-    # Imported here because they are slow to import, and most waits succeed.
-    from coord.workers.pipelines.job_explanation import explain_job
-    from coord.workers.pipelines.store import PipelineStore
-
     cause = ""
     try:
         async with asyncio.timeout(EXPLAIN_S):

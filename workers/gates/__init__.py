@@ -32,17 +32,41 @@ Opening and closing:
   released           the jobs that a batch gate has released
 """
 
-from coord.lazy_names import lazy_names
-
-__all__, __getattr__ = lazy_names(
-    __name__,
-    {
-        "coord.workers.errors": "UnknownGate",
-        "coord.workers.gates.conditions": (
-            "AllOf AnyOf Arrived Drained JobExists NoneDead PipelineDone QueueSize Signal "
-            "Time Waited all_done"
-        ),
-        "coord.workers.gates.gate": "Gate GateState",
-        "coord.workers.gates.store": "GateStore",
-    },
+from coord.public_names import public_dir
+lazy from coord.workers.errors import UnknownGate
+lazy from coord.workers.gates.conditions import (
+    AllOf,
+    AnyOf,
+    Arrived,
+    Drained,
+    JobExists,
+    NoneDead,
+    PipelineDone,
+    QueueSize,
+    Signal,
+    Time,
+    Waited,
+    all_done,
 )
+lazy from coord.workers.gates.gate import Gate, GateState
+lazy from coord.workers.gates.store import GateStore
+
+__all__ = [
+    "AllOf",
+    "AnyOf",
+    "Arrived",
+    "Drained",
+    "Gate",
+    "GateState",
+    "GateStore",
+    "JobExists",
+    "NoneDead",
+    "PipelineDone",
+    "QueueSize",
+    "Signal",
+    "Time",
+    "UnknownGate",
+    "Waited",
+    "all_done",
+]
+__dir__ = public_dir(__name__)

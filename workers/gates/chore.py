@@ -15,7 +15,7 @@ from attrs import define, field, frozen
 
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
-from coord.process.lazy_log import LazyLog
+from coord.process.event_log import EventLog
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.mirror import Mirror
@@ -50,7 +50,7 @@ _SPLIT_CALL_REASON = "the remaining jobs of an enqueue_many call that waited for
 # The key of the `BatchWakeups` task among the keepers' tasks, which are keyed by gate name.
 _BATCH_WAKEUPS_TASK = "/"
 
-log = LazyLog("gates")
+log = EventLog("gates")
 
 
 class GateChore:
@@ -73,7 +73,7 @@ class GateChore:
             finally:
                 await keepers.close()
 
-    async def _follow(self, gates: Mirror, keepers: "_GateUpdaters") -> None:
+    async def _follow(self, gates: Mirror, keepers: _GateUpdaters) -> None:
         """Forward changes of gate keys to the keepers, until cancelled or a keeper fails."""
         change = asyncio.ensure_future(gates.change())
         try:
@@ -142,7 +142,7 @@ class _GateUpdaters:
                 wakeup_loop, name="news for batch gates"
             )
 
-    async def _run_keeper(self, keeper: "GateUpdater") -> None:
+    async def _run_keeper(self, keeper: GateUpdater) -> None:
         if keeper.gate.rearm != "empty":
             return await keeper.run()
         with self._batch_wakeups.listening(keeper.gate.queue, keeper.listener):

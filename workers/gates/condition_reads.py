@@ -124,9 +124,7 @@ async def observe(
     """
     reads = {leaf: _build_leaf_reads(places, leaf) for leaf in leaves}
     while True:
-        reply = await client.txn(
-            success=[*beside, *(op for leaf_reads in reads.values() for op in leaf_reads)]
-        )
+        reply = await client.txn(success=[*beside, *(*leaf_reads for leaf_reads in reads.values())])
         replies = iter(reply.replies[len(beside) :])
         reader = _Reader(client, places, reply.revision, now_unix_ms, run)
         reader.absent = set() if absent is None else absent
@@ -252,7 +250,7 @@ class _Outcome(msgspec.Struct, frozen=True):
     state: str = "unreadable"
     ended_unix_ms: int = 0
     schedule: str = ""
-    newer: "_Outcome | None" = None  # a repaired run is stored in this wrapper
+    newer: _Outcome | None = None  # a repaired run is stored in this wrapper
 
 
 @functools.lru_cache(maxsize=1024)  # a condition is read again whenever another one changes
@@ -366,7 +364,7 @@ class _Reader:
         index = Pages(
             self._client, places.failed_pipelines, limit=PAGE_JOBS, revision=self._revision
         )
-        index_kvs = [index_kv async for page in index for index_kv in page.kvs]
+        index_kvs = [*page.kvs async for page in index]
         reads = [
             ops.get(places.ended_pipelines + _parse_id(index_kv).encode(), revision=self._revision)
             for index_kv in index_kvs

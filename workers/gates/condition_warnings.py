@@ -71,11 +71,9 @@ async def _check_names(
         return []
     served_queues = {
         *known_queues,
-        *(queue for live_worker in live_workers for queue in live_worker.worker.queues),
+        *(*live_worker.worker.queues for live_worker in live_workers),
     }
-    patterns = {
-        pattern for live_worker in live_workers for pattern in live_worker.worker.queue_patterns
-    } - {"*"}
+    patterns = {*live_worker.worker.queue_patterns for live_worker in live_workers} - {"*"}
     warnings = []
     for queue in sorted({leaf.queue for leaf in queue_leaves} - served_queues):
         if not best_match(patterns, queue) and not await _has_jobs(client, places, queue):
@@ -84,12 +82,7 @@ async def _check_names(
                 warnings.append(f"queue {queue!r} has no job and no live worker{suggestion}")
             elif suggestion:  # a worker for "*" also serves a misspelt name
                 warnings.append(f"queue {queue!r} has no job{suggestion}")
-    functions = {
-        name
-        for live_worker in live_workers
-        if live_worker.known
-        for name in live_worker.known.functions
-    }
+    functions = {*live_worker.known.functions for live_worker in live_workers if live_worker.known}
     for leaf in queue_leaves:
         if isinstance(leaf, Arrived) and functions and leaf.function not in ("", *functions):
             text = f"no live worker knows the function {leaf.function!r}"

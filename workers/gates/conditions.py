@@ -9,7 +9,7 @@ serves to decide, to explain, and to find the time at which the clock alone can 
 import datetime
 from collections.abc import Callable, Iterator
 from datetime import timedelta
-from typing import TYPE_CHECKING, Literal, TypeAlias
+from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
@@ -28,7 +28,7 @@ PARTS_MAX = 100  # leaves per condition
 _UNIX_SECONDS = range(10**9, 10**10)  # the years 2001 to 2286; as milliseconds, early 1970
 QueuePlace = Literal["ready", "running", "held", "later", "parked", "dead", "done", "claimable"]
 if TYPE_CHECKING:
-    Timeout: TypeAlias = Duration
+    Timeout = Duration
 else:
     Timeout = float | str  # stored as seconds
 
@@ -227,21 +227,19 @@ class RunTime(msgspec.Struct, frozen=True, tag="run_time", forbid_unknown_fields
 class AnyOf(Combination, frozen=True, tag="any", forbid_unknown_fields=True):
     """At least one of these conditions holds."""
 
-    of: tuple["Condition", ...]
+    of: tuple[Condition, ...]
 
 
 class AllOf(Combination, frozen=True, tag="all", forbid_unknown_fields=True):
     """All of these conditions hold."""
 
-    of: tuple["Condition", ...]
+    of: tuple[Condition, ...]
 
 
-StoreLeaf: TypeAlias = (
-    QueueSize | Waited | Drained | NoneDead | Arrived | JobExists | PipelineDone | RunDone
-)
+StoreLeaf = QueueSize | Waited | Drained | NoneDead | Arrived | JobExists | PipelineDone | RunDone
 """A leaf that is read from the store; `Arrived` is only for gates, and `RunDone` for stages."""
-Leaf: TypeAlias = Ended | Size | StoreLeaf | Signal | Approval | Time | RunTime
-Condition: TypeAlias = Leaf | AnyOf | AllOf
+Leaf = Ended | Size | StoreLeaf | Signal | Approval | Time | RunTime
+Condition = Leaf | AnyOf | AllOf
 
 
 def condition_text(condition: Condition) -> str:  # noqa: C901 - one case for each kind
@@ -549,7 +547,7 @@ class Evaluation(msgspec.Struct, frozen=True, omit_defaults=True):
     target: int
     since_unix_ms: int = 0
     by: str = ""
-    parts: "tuple[Evaluation, ...]" = ()
+    parts: tuple[Evaluation, ...] = ()
 
     def lines(self, indent: int = 0) -> Iterator[str]:
         """Yield the evaluation as indented text, one line per condition."""
@@ -562,7 +560,7 @@ class Evaluation(msgspec.Struct, frozen=True, omit_defaults=True):
         for part in self.parts:
             yield from part.lines(indent + 1)
 
-    def leaves(self) -> Iterator["Evaluation"]:
+    def leaves(self) -> Iterator[Evaluation]:
         """Yield the evaluations of the leaves."""
         if not self.parts:
             yield self
@@ -575,7 +573,7 @@ class Evaluation(msgspec.Struct, frozen=True, omit_defaults=True):
             return ()
         if not self.parts:
             return (self.condition,)
-        return tuple(text for part in self.parts for text in part.missing())
+        return tuple(*part.missing() for part in self.parts)
 
     def missing_text(self) -> str:
         """Describe the unmet parts, joined by "and" and "or"; "" if the condition holds."""

@@ -52,7 +52,7 @@ async def read_totals(
     if not reads:
         return {}
     replies = range_replies(
-        await client.txn(success=[op for queue_reads in reads.values() for op in queue_reads])
+        await client.txn(success=[*queue_reads for queue_reads in reads.values()])
     )
     return {
         queue: (int(kv.value) if (kv := only(total_reply)) else 0) + entries.count

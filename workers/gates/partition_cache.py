@@ -7,9 +7,9 @@ make the cost of a day quadratic in its number of partitions.
 from collections import Counter
 from collections.abc import Callable, Collection
 
-import structlog
 from attrs import define, field
 
+from coord.process.event_log import EventLog
 from coord.protocol.model import Event, EventKind
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
@@ -23,7 +23,7 @@ from coord.workers.steward.chore import Tenure
 
 RECORDS_PER_RETENTION_CHECK = 1_000
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 @define

@@ -10,7 +10,6 @@ A pipeline that you start with `due` or `params` but without a schedule sees the
 from collections import Counter
 from collections.abc import Iterable
 from datetime import UTC, date, datetime, time, timedelta
-from typing import TypeAlias
 
 from attrs import field, frozen
 
@@ -39,7 +38,7 @@ DAYS_AGO_MAX = 366
 _ONE_DAY = timedelta(days=1)
 _ONE_HOUR = timedelta(hours=1)
 
-PartitionLeaf: TypeAlias = QueueSize | Drained | NoneDead
+PartitionLeaf = QueueSize | Drained | NoneDead
 
 
 def partition_leaves(condition: Condition | None) -> list[PartitionLeaf]:
@@ -69,7 +68,7 @@ class Window:
     skipped: timedelta = field(default=timedelta(), eq=False)  # it follows from the bounds
 
     @classmethod
-    def of(cls, run: RunInfo, days_ago: int = 0) -> "Window":
+    def of(cls, run: RunInfo, days_ago: int = 0) -> Window:
         """Return the window of a run. A stage's `days_ago` applies only if it has no period."""
         if period := run.covered:
             return cls._between(
@@ -87,7 +86,7 @@ class Window:
     @classmethod
     def _between(
         cls, first_day: date, last_day: date, start: datetime, end: datetime, zone: str
-    ) -> "Window":
+    ) -> Window:
         # Use the second before each bound, because some zones change their clocks at midnight.
         start_offset_s, end_offset_s = (
             offset_at(find_zone(zone), int(bound.timestamp()) - 1) for bound in (start, end)

@@ -83,7 +83,7 @@ class Release:
     first: tuple[bytes, ...] = ()
 
     @classmethod
-    def of(cls, gate: Gate, state: GateState) -> "Release":
+    def of(cls, gate: Gate, state: GateState) -> Release:
         """Describe the jobs that a gate in the given state has released."""
         first = tuple(b"/" + JobId.parse(job).item.encode() for job in state.first)
         if gate.rearm != "empty":

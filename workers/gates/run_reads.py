@@ -62,7 +62,7 @@ class _Stages(msgspec.Struct, frozen=True, omit_defaults=True):
     """The stages of a run; `newer` has them if it is stored in a wrapper."""
 
     stages: dict[str, _Stage] = {}
-    newer: "_Stages | None" = None
+    newer: _Stages | None = None
 
 
 class _Schedule(msgspec.Struct, frozen=True):
@@ -97,8 +97,8 @@ class _Backfill(msgspec.Struct, frozen=True):
     until_unix_ms: int = 0
     only: tuple[int, ...] | None = None
     intervals: tuple[Interval, ...] = ()
-    newer: "_Backfill | None" = None
-    repairs: "_Backfill | None" = None
+    newer: _Backfill | None = None
+    repairs: _Backfill | None = None
     max_running: int = 0
 
     @property
@@ -230,7 +230,7 @@ class _Index:
     @classmethod
     def of(
         cls, versions: Sequence[RuleVersion], oldest: Sequence[Fired], runs: Sequence[Fired]
-    ) -> "_Index":
+    ) -> _Index:
         timeline = Timeline(versions[-1].rule, versions, [*oldest, *runs])
         regular_times = (run.firing.due_unix_ms for run in runs if not run.firing.is_requested)
         periods = {run.firing.due_unix_ms: run.firing.covered for run in runs if run.firing.covered}
@@ -619,7 +619,7 @@ async def read_upstream_names(client: KeyStore, places: Places, schedule: str) -
     """Return the schedules that the `RunDone` conditions of a stored schedule name."""
     waiter = await read_schedule_as(client, places, schedule, _Waiter)
     stages = waiter.pipeline.stages if waiter else ()
-    conditions = (leaf for stage in stages for leaf in leaves(stage.gate))
+    conditions = (*leaves(stage.gate) for stage in stages)
     return {leaf.schedule for leaf in conditions if isinstance(leaf, RunDone)}
 
 

@@ -17,7 +17,6 @@ that it needs for that.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import TypeAlias
 
 import msgspec
 from attrs import field, frozen
@@ -39,7 +38,7 @@ from coord.workers.jobs.run_info import RunInfo
 OWN_OPENINGS_LEVEL = 8
 DEAD_COUNTED = 100  # for a NoneDead, whose explanation names their number
 
-CountedLeaf: TypeAlias = QueueSize | NoneDead
+CountedLeaf = QueueSize | NoneDead
 
 
 class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -64,7 +63,7 @@ class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
     revision: int
     done: dict[str, int] = {}
     number: int = 0
-    before: "Mark | None" = None
+    before: Mark | None = None
     lasted_ms: int = 0
     carried_unix_ms: int = 0
     guessed: dict[str, int] = {}

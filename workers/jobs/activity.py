@@ -16,17 +16,17 @@ approval by the name of its pipeline or schedule.
 
 import functools
 import inspect
+import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from enum import Enum
-from typing import Any, Literal, TypeVar, cast
+from typing import Any, Literal, cast
 
 import msgspec
 
 from coord.client import ops
 from coord.errors import CoordError
-from coord.process.lazy_log import LazyLog
 from coord.process.user import on_behalf_of, this_person
 from coord.protocol.requests import SortOrder
 from coord.recipes.parts.decoding import UNREADABLE
@@ -51,9 +51,8 @@ _DETAILS = (
 )  # fmt: skip
 """The arguments that `Activity.detail` lists. `signal_of` needs the signal to stay first."""
 Source = Literal["console", "command", "program"]
-Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
-log = LazyLog("activity")
+log = logging.getLogger("coord.workers")
 
 
 class AffectedRuns(msgspec.Struct, frozen=True):
@@ -236,13 +235,13 @@ class ActivityLog:
                 await self._leases.retrying(write)
         except CoordError as error:
             log.warning(
-                "the change was made, but not recorded in the activity log",
-                action=record.action,
-                error=str(error),
+                "%s was done, but not recorded in the activity log: %s", record.action, error
             )
 
 
-def recorded(kind: str, action: str = "", *, is_rare: bool = False) -> Callable[[Method], Method]:
+def recorded[Method: Callable[..., Coroutine[Any, Any, Any]]](
+    kind: str, action: str = "", *, is_rare: bool = False
+) -> Callable[[Method], Method]:
     """Record the calls of a store's method that succeed, in the store's `activity`.
 
     Args:

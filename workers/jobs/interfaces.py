@@ -3,15 +3,13 @@
 The asyncio client of coord has them, and so has the local client of the tests.
 """
 
-from typing import TYPE_CHECKING, Protocol, cast
+from typing import Protocol, cast
 
 from coord.client.capabilities import implements
 from coord.protocol.requests import LeaseGrantReply, LeaseRevokeReply, StatusReply
 from coord.recipes.parts.interfaces import SessionStore
-
-if TYPE_CHECKING:
-    from coord.auth.records import Permission
-    from coord.client.client import Client
+lazy from coord.auth.records import Permission
+lazy from coord.client.client import Client
 
 
 class _KnowsItsUser(Protocol):
@@ -34,7 +32,7 @@ async def cluster_of(client: object) -> int:
     return getattr(getattr(client, "cluster", None), "number", 0)
 
 
-async def permissions_of(client: object) -> tuple["Permission", ...]:
+async def permissions_of(client: object) -> tuple[Permission, ...]:
     """Return the permissions of a client's user; none if it has no user."""
     user = await user_of(client)
     return await cast("Client", client).auth.permissions(user) if user else ()

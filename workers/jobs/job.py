@@ -354,11 +354,11 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
             return self.result_ttl_ms
         return GROUP_TTL_MS
 
-    def with_attempt(self, attempt: Attempt) -> "Job":
+    def with_attempt(self, attempt: Attempt) -> Job:
         """Return the job with one more failed attempt."""
         return replace(self.with_run(attempt), tries=attempt.number)
 
-    def with_run(self, run: Attempt) -> "Job":
+    def with_run(self, run: Attempt) -> Job:
         """Return a copy with an additional history entry, without counting an attempt."""
         history = [*self.history, run][-HISTORY_MAX:]
         log_chars = sum(len(attempt.log) for attempt in history)

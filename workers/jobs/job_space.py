@@ -33,8 +33,8 @@ class JobSpace:
 
     @staticmethod
     def of(
-        source: "JobClient | JobSpace", places: Places | None = None, timer: Timer | None = None
-    ) -> "JobSpace":
+        source: JobClient | JobSpace, places: Places | None = None, timer: Timer | None = None
+    ) -> JobSpace:
         """Return the job space for the arguments of a store: the given one, or a new one."""
         if not isinstance(source, JobSpace):
             return JobSpace(source, places or Places(), timer or WallTimer())
@@ -42,7 +42,7 @@ class JobSpace:
         assert timer in (None, source.timer), "a job space has its own clock"
         return source
 
-    def through(self, client: JobClient) -> "JobSpace":
+    def through(self, client: JobClient) -> JobSpace:
         """Return this space with the same leases, for a wrapper of its client."""
         return self if client is self.client else evolve(self, client=client)
 

@@ -160,9 +160,7 @@ async def delete_logs(client: KeyStore, places: Places, job_ids: Sequence[JobId]
     """Delete the stored logs of some jobs, in one transaction."""
     keys = LogKeys(places)
     if job_ids:
-        await client.txn(
-            success=[deletion for job_id in job_ids for deletion in keys.deletions(job_id)]
-        )
+        await client.txn(success=[*keys.deletions(job_id) for job_id in job_ids])
 
 
 async def move_logs(client: KeyStore, places: Places, old_id: JobId, new_id: JobId) -> None:

@@ -40,7 +40,7 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
     jobs: int = 0
     size_bytes: int = 0
 
-    def __add__(self, other: "Usage") -> "Usage":
+    def __add__(self, other: Usage) -> Usage:
         return Usage(self.jobs + other.jobs, self.size_bytes + other.size_bytes)
 
     def share_of(self, quota: Quota) -> float:

@@ -6,7 +6,7 @@ Like the context of a trace, the run travels in a header, from a job to the jobs
 import hashlib
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
-from typing import Annotated, Any, Literal, TypeAlias, TypeVar
+from typing import Annotated, Any, Literal
 
 import msgspec
 
@@ -28,10 +28,7 @@ ERROR_CHARS_MAX = 200
 PER_RUN = "run."  # prefix of a unique key with `per_run`
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
-T = TypeVar("T")
-RunStatus: TypeAlias = Literal[
-    "waiting", "running", "done", "failed", "cancelled", "expired", "unknown"
-]
+RunStatus = Literal["waiting", "running", "done", "failed", "cancelled", "expired", "unknown"]
 
 
 class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -84,7 +81,7 @@ class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             raise Misuse(detail)
         return self.first_day
 
-    def overlaps(self, other: "Period") -> bool:
+    def overlaps(self, other: Period) -> bool:
         """Tell whether two periods have any time in common."""
         return self.start_unix_ms < other.end_unix_ms and other.start_unix_ms < self.end_unix_ms
 
@@ -162,7 +159,7 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         """The previous scheduled time and this one. A rule's intervals have no gaps or overlaps."""
         return local_time(self.previous_unix_ms, self.zone), self.due
 
-    def params_as(self, kind: type[T]) -> T:
+    def params_as[T](self, kind: type[T]) -> T:
         """Return the parameters as a dataclass, attrs class, TypedDict or msgspec struct.
 
         Raises:
@@ -226,7 +223,7 @@ class RunOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     _is_rejected: bool = False  # its state is then "cancelled"
 
     @classmethod
-    def of_job(cls, job_outcome: JobOutcome) -> "RunOutcome":
+    def of_job(cls, job_outcome: JobOutcome) -> RunOutcome:
         """Convert a job's outcome to the outcome of its run."""
         error = short_headline(job_outcome.cause, ERROR_CHARS_MAX)
         return cls(_STATUSES.get(job_outcome.state, "failed"), job_outcome.ended_unix_ms, error)

@@ -38,7 +38,7 @@ class State(Enum):
         return hash(self._label)
 
     @classmethod
-    def _missing_(cls, value: object) -> "State | None":
+    def _missing_(cls, value: object) -> State | None:
         return cls.RUNNING if value == "running" else None
 
 

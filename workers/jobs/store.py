@@ -10,10 +10,8 @@ import builtins
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import aclosing
 from functools import cache, partial
-from typing import Protocol
 
 from coord.aliases import Duration, refuses_bare_ms, to_ms, to_seconds
-from coord.plugins import load
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
@@ -40,17 +38,11 @@ from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.queries.waits import IndexedOutcome, SharedWaits, collect
 from coord.workers.jobs.states import State, parse_state
+lazy from coord.workers.recovery import retry
 
 LIST_JOBS = 100
 ALONE_MAX = 16  # up to this many waits per queue have their own watch; more share watches
 NEW_MS = 20  # for this long after enqueuing a job, a watch can start at its creation
-
-
-class Replayer(Protocol):
-    """Retries a dead job. That also repairs its pipeline or journal, which this layer lacks."""
-
-    async def replay(self, job_space: JobSpace, job_id: JobId, by: str, *, force: bool) -> None:
-        """See `JobStore.replay`."""
 
 
 class JobStore:
@@ -386,8 +378,7 @@ class JobStore:
         if undo:
             await cancellation.undo_dead(self.job_space, job_id, by)
         else:
-            replayer: Replayer = load("replay")
-            await replayer.replay(self.job_space, job_id, by, force=force)
+            await retry.replay(self.job_space, job_id, by, force=force)
 
     async def list(
         self, queue: str, state: State | str, limit: int = LIST_JOBS, after: str = ""

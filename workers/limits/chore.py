@@ -31,12 +31,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 
-import structlog
 from attrs import define, field
 
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
 from coord.errors import Misuse
+from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
@@ -92,7 +92,7 @@ _CHECK = "/"  # in place of a limit's name: it is time to look for jobs that are
 
 _Parked = Mapping[Ticket, tuple[KeyValue, Job]]
 
-log = structlog.get_logger("steward")
+log = EventLog("steward")
 
 
 class AdmissionChore:
@@ -485,7 +485,7 @@ class _Round:
     async def _admit_in_bulk(self, jobs: _Parked) -> list[Ticket]:
         """Admit the `in_bulk` jobs, retrying failures singly; return those that still fail."""
         queues = self._queues.values()
-        bulks = [bulk for queue in queues for bulk in self._build_bulk_ops(queue, jobs)]
+        bulks = [*self._build_bulk_ops(queue, jobs) for queue in queues]
         tickets = itertools.chain.from_iterable(queue.in_bulk for queue in queues)
         failed_tickets = _select_failed(tickets, await commit_bulk_txns(self._tenure, bulks))
         individual_txns = []

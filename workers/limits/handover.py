@@ -268,8 +268,8 @@ class Handover:
             admit_if(self._places, successor.id, successor.kv, successor.job, ())
             for successor in successors
         ]
-        compare += (condition for admission in admissions for condition in admission.compare)
-        return Txn(tuple(compare), tuple(op for admission in admissions for op in admission.ops))
+        compare += (*admission.compare for admission in admissions)
+        return Txn(tuple(compare), tuple(*admission.ops for admission in admissions))
 
 
 def _require_empty_range(start: bytes, end: bytes) -> Compare:

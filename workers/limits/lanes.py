@@ -45,13 +45,13 @@ class _Lane:
 
     priority: int
     names: tuple[str, ...]
-    limits: list["_Limit"]  # the least shared first
+    limits: list[_Limit]  # the least shared first
     tickets: list[Ticket] = field(factory=list)  # a heap; may contain jobs that have left
     size: int = 0
     queues: dict[bytes, int] = field(factory=dict)  # number of jobs in each
     streak: int = 0  # jobs chosen since the lane was last empty
     rank: _Rank = (0, 0)  # the lowest goes first
-    group: "_Group | None" = None  # None before its first turn
+    group: _Group | None = None  # None before its first turn
 
     def count(self, ticket: Ticket, change: int) -> None:
         """Adjust the job counts by `change`, and tell the limits if a queue appears or empties."""
@@ -72,7 +72,7 @@ class _Group:
     """The lanes that have waited for the same limits in their turn, and now wait `at` one."""
 
     waited: frozenset[str]
-    at: "_Limit"
+    at: _Limit
     lanes: list[_Lane] = field(factory=list)  # by rank
 
     @property

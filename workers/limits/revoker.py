@@ -17,10 +17,10 @@ from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from enum import IntEnum, auto
 
-import structlog
 from attrs import frozen
 
 from coord.errors import Misuse
+from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.parts.paging import read_keys
@@ -36,7 +36,7 @@ PAGE_JOBS = 256  # per round, so that other limits are not delayed
 CLAIM_TIMEOUT_MS = 500  # also the interval of the checks, while a limit is contended
 CLAIM_TIMEOUT_MS_MAX = 3_600_000
 
-log = structlog.get_logger("steward")
+log = EventLog("steward")
 
 
 class _Competitor(IntEnum):
@@ -94,7 +94,7 @@ class Revoker:
 
     def suspect_rules(self, names: Iterable[str]) -> None:
         """Mark the jobs admitted under rules that have changed, for `check_suspects`."""
-        limits = (limit for name in names for limit in self._usage.list_enforced_limits(name))
+        limits = (*self._usage.list_enforced_limits(name) for name in names)
         self._suspects.update(dict.fromkeys(self._usage.admitted(limits)))
 
     async def check_suspects(self) -> list[str]:

@@ -103,7 +103,7 @@ async def read_rules(
     client: JobClient, places: Places, limits: Sequence[str]
 ) -> dict[str, Limit | None]:
     """Return the rule that applies to each limit; it costs far less than `read_limits`."""
-    names = list(dict.fromkeys(name for limit in limits for name in rule_names(limit)))
+    names = list(dict.fromkeys(*rule_names(limit) for limit in limits))
     rule_kvs = zip(names, await read_keys(client, list(map(places.rule, names))), strict=True)
     rules = {name: stored_rule(name, kv) for name, kv in rule_kvs if kv}
     return {limit: rule_for(limit, rules).rule for limit in limits}
@@ -225,7 +225,7 @@ async def count_limits(client: JobClient, places: Places, now_unix_ms: int) -> l
     """Return all limits with their counts, but without the entries of waiting jobs."""
     counts = await _count_by_limit_folder(client, places, 2)
     names = dict.fromkeys(name_of(places, folder) for folder in counts)
-    keys = [key for name in names for key in (places.rule(name), places.bucket(name))]
+    keys = [*(places.rule(name), places.bucket(name)) for name in names]
     replies = await read_each(client, [ops.get(key) for key in keys if key in counts])
     stored = {kv.key: kv for reply in replies for kv in reply.kvs}
     rules = {name: stored_rule(name, kv) for name in names if (kv := stored.get(places.rule(name)))}

@@ -30,7 +30,7 @@ class AdmissionRequirements:
 
 def terms_of(places: Places, usage: Usage, limits: tuple[str, ...]) -> AdmissionRequirements:
     """Build the requirements for admitting a job under these limits and their current rules."""
-    rules = (rule for limit in limits for rule in usage.revisions(limit))
+    rules = (*usage.revisions(limit) for limit in limits)
     return AdmissionRequirements(
         dict.fromkeys(rule_unchanged(places, *rule) for rule in rules),
         any(map(usage.has_rate, limits)),

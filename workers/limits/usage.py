@@ -243,7 +243,7 @@ class Usage:
 
     def queues(self) -> list[str]:
         """Return the queues of the admitted jobs."""
-        tickets = (ticket for tickets in self._admitted.values() for ticket in tickets)
+        tickets = (*tickets for tickets in self._admitted.values())
         return sorted({queue_in(ticket) for ticket in tickets if is_ticket(ticket)})
 
     def is_just_full(self, limit: str, slots_max: int) -> bool:

@@ -12,9 +12,8 @@ import time
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import Future, wait
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 
-import structlog
 from prometheus_client.core import Metric as Family
 
 from coord.client.concurrency.loop_caller import LoopCaller
@@ -22,6 +21,7 @@ from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.monitoring.health import Check, check_pages, health_page
 from coord.monitoring.metrics import metrics_page, read_metrics
 from coord.monitoring.server import HttpServer, Page, Query, Response, version_page
+from coord.process.event_log import EventLog
 from coord.version import VERSION
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
@@ -36,8 +36,7 @@ KEPT_S = 5.0
 ANSWER_S = 5.0
 # A finished count that began longer ago than this is discarded.
 STALE_S = 150.0
-T = TypeVar("T")
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 def listen_for_http(address: str, worker: Worker, store: JobStore) -> HttpServer:
@@ -84,7 +83,7 @@ class _Server(HttpServer):
         super().close()
 
 
-def _build_health_pages(loop: "_Loop", worker: Worker, store: JobStore) -> dict[str, Page]:
+def _build_health_pages(loop: _Loop, worker: Worker, store: JobStore) -> dict[str, Page]:
     """Build the handlers of /health, /livez, /readyz and /version."""
 
     async def probe_loop() -> None:
@@ -128,7 +127,7 @@ class _Loop:
     def __init__(self, caller: LoopCaller) -> None:
         self._caller = caller
 
-    def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+    def start[T](self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Start a coroutine on the loop.
 
         Raises:
@@ -139,7 +138,7 @@ class _Loop:
             raise Unavailable("the worker is shutting down", ErrorCode.STOPPING)
         return future
 
-    def ask(self, work: Coroutine[Any, Any, T]) -> T:
+    def ask[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the loop and return its result.
 
         Raises:

@@ -15,12 +15,11 @@ from contextlib import suppress
 from contextvars import copy_context
 from math import ceil
 from queue import SimpleQueue
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.workers.outbox.databases import Connect, descriptor_of, dialect_of, discard, execute
 from coord.workers.outbox.rows import READ_COMMITTED, Statement
 
-R = TypeVar("R")
 TIMEOUT_S = 10.0
 GRACE_S = 2.0  # for work in progress when a relay is stopped
 IDLE_FACTOR = 2  # a transaction may be idle for this multiple of the statement timeout
@@ -64,7 +63,7 @@ class TimedConnection:
             run = copy_context().run
             threading.Thread(None, run, "outbox database", (self._serve,), daemon=True).start()
 
-    def call(self, work: Callable[[Any], R]) -> R:
+    def call[R](self, work: Callable[[Any], R]) -> R:
         """Call a function with the driver's connection."""
         if self._in_place:
             return work(self._ensure_connected())

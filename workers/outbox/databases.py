@@ -10,6 +10,10 @@ from contextlib import closing, suppress
 from functools import cache, partial
 from typing import Any
 
+lazy import sqlalchemy
+lazy from sqlalchemy.ext.asyncio import create_async_engine
+lazy from sqlalchemy.pool import StaticPool
+
 from coord.client.concurrency.portal import Portal
 from coord.errors import Misuse
 from coord.process.private_apis import foreign
@@ -41,9 +45,6 @@ class _BlockingConnection:
     """A blocking connection to an async engine, with its own event loop and pool."""
 
     def __init__(self, engine: Any) -> None:
-        from sqlalchemy.ext.asyncio import create_async_engine
-        from sqlalchemy.pool import StaticPool
-
         # The connections of the engine's own pool belong to the event loop of the application.
         # But SQLite in memory exists only in its one connection, which any loop can use.
         self._is_shared = engine.dialect.name == "sqlite" and isinstance(engine.pool, StaticPool)
@@ -171,8 +172,6 @@ def _choose_bind_arguments(session: Any, table: str) -> dict[str, Any]:
 
 @cache
 def _make_insert(table: str) -> Any:
-    import sqlalchemy
-
     return sqlalchemy.insert(Table(table).for_sqlalchemy(sqlalchemy.MetaData()))
 
 

@@ -14,9 +14,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import closing, contextmanager
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from attrs import evolve, field, frozen
+lazy from sqlalchemy import event
 
 from coord.client.concurrency.tasks import unless
 from coord.errors import Misuse, Unavailable
@@ -58,12 +59,11 @@ from coord.workers.outbox.rows import (
     short_hash,
 )
 
-R = TypeVar("R")
 RELAY_WAIT_MS = 10_000  # for a row that cannot be read here; a relay polls each second
 
 
 @frozen
-class Pending(Generic[R]):
+class Pending[R]:
     """A job in an outbox.
 
     Attributes:
@@ -290,8 +290,6 @@ class Outbox:
 
     def define_table(self, metadata: Any) -> Any:
         """Add the table to a SQLAlchemy `MetaData`, for Alembic and `create_all`; return it."""
-        from sqlalchemy import event
-
         if (table := metadata.tables.get(self.table.name)) is None:
             table = self.table.for_sqlalchemy(metadata)
             event.listen(
@@ -299,7 +297,7 @@ class Outbox:
             )
         return table
 
-    def add(self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
+    def add[R](self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
         """Add a job to the transaction of a connection. Delays count from now.
 
         The job is enqueued if, and only if, you commit. Keep the `id` of the returned object to
@@ -324,7 +322,7 @@ class Outbox:
             execute(connection, self.table.insert, values)
         return self._finish_add(pending, original_connection, connection, database_of(connection))
 
-    async def add_async(self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
+    async def add_async[R](self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
         """Add a job to the transaction of a connection. Delays count from now.
 
         The job is enqueued if, and only if, you commit. Keep the `id` of the returned object to
@@ -376,7 +374,7 @@ class Outbox:
                 connection.commit()
         return bool(rows)
 
-    def _finish_add(
+    def _finish_add[R](
         self, pending: Pending[R], original_connection: Any, connection: Any, database: Any
     ) -> Pending[R]:
         """Tell the test kit about a new row, and return `pending` with its database set."""
@@ -384,7 +382,7 @@ class Outbox:
             kit.note_row(self, original_connection, connection, database, pending.id)
         return evolve(pending, database=database)
 
-    def _build_row(
+    def _build_row[R](
         self, new_job: NewJob, call: Call[R], clock_rows: Sequence[Sequence[int]], row_id: str
     ) -> tuple[Pending[R], tuple[str, int, str]]:
         """Validate a job, and return its `Pending` and the values for the INSERT statement.

@@ -56,9 +56,7 @@ def database_from(description: PlainDatabase) -> Any:
 def _describe_django(alias: str) -> PlainDatabase | None:
     connection = importlib.import_module("django.db").connections.create_connection(alias)
     signal = importlib.import_module("django.db.backends.signals").connection_created
-    receivers = (
-        each for kind in foreign(signal, "_live_receivers")(type(connection)) for each in kind
-    )
+    receivers = (*kind for kind in foreign(signal, "_live_receivers")(type(connection)))
     functions = (*receivers, *(getattr(connection, name) for name in _DJANGO_METHODS))
     settings = connection.settings_dict
     if settings["ENGINE"] not in _DJANGO_ENGINES or not _are_from("django", functions):

@@ -21,7 +21,7 @@ from concurrent.futures import Future, InvalidStateError
 from contextlib import closing, suppress
 from functools import partial
 from itertools import accumulate
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from attrs import frozen
 
@@ -40,7 +40,6 @@ from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
 from coord.workers.outbox.restrictions import refusal, with_allowed_keys
 from coord.workers.outbox.rows import BATCH_ROWS, Row, decode_row, keys_of, short_hash, split_keys
 
-R = TypeVar("R")
 BATCH_BYTES = 8 * MIB
 ASIDE_S = 60.0  # until a rejected row is retried; a new release may know its job
 STUCK_S = 2.0  # how long rows are postponed behind a row that another relay keeps locked
@@ -351,7 +350,7 @@ class Relay:
         names = {row.new.job.name for row in rows} - self._published_names
         if unknown_names := {name for name in names if not self._app._find(name)}:
             releases = (await read_catalog(store.client, store.places)).published
-            self._published_names = {name for release in releases for name in release.functions}
+            self._published_names = {*release.functions for release in releases}
             unknown_names -= self._published_names
         rejected: dict[str, JobId | str] = {}
         accepted = []
@@ -504,7 +503,7 @@ class Relay:
                 is_valid = isinstance(row, Row)
                 yield last_id, decode_row(text), "" if is_valid else str(row)
 
-    def _call_cluster(self, work: Callable[..., Awaitable[R]], *args: object) -> R:
+    def _call_cluster[R](self, work: Callable[..., Awaitable[R]], *args: object) -> R:
         """Run a coroutine function that takes the job store first, and is safe to repeat.
 
         It ends before the server would end the transaction, and soon after `stop`.

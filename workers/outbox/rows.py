@@ -17,6 +17,8 @@ from typing import Annotated, Any
 import msgspec
 from attrs import field, frozen
 from msgspec.structs import replace
+lazy import sqlalchemy as sa
+lazy from sqlalchemy.dialects.mysql import MEDIUMTEXT
 
 from coord.errors import Misuse
 from coord.recipes.parts.decoding import UNREADABLE
@@ -124,9 +126,6 @@ class Table:
 
     def for_sqlalchemy(self, metadata: Any) -> Any:
         """Return the same table as `create` makes, as a part of SQLAlchemy's metadata."""
-        import sqlalchemy as sa
-        from sqlalchemy.dialects.mysql import MEDIUMTEXT
-
         schema, _, table = self.name.rpartition(".")
         return sa.Table(
             table,

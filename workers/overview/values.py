@@ -62,11 +62,11 @@ class Overview:
     unrun: tuple[UnrunnableGroup, ...] = ()
     errors: tuple[ErrorGroup, ...] = ()
 
-    def shows_the_same(self, other: "Overview") -> bool:
+    def shows_the_same(self, other: Overview) -> bool:
         """Tell whether two overviews differ only in time, revision and members."""
         return self._without_volatile_fields() == other._without_volatile_fields()
 
-    def _without_volatile_fields(self) -> "Overview":
+    def _without_volatile_fields(self) -> Overview:
         queues = tuple(evolve(queue, revision=0) for queue in self.queues)
         return evolve(self, unix_ms=0, revision=0, members=(), listed=(), queues=queues)
 

@@ -53,25 +53,69 @@ Retrying and repairing:
   stage_reset              deletes the old results and jobs of a stage that restarts
 """
 
-from coord.lazy_names import lazy_names
-
-__all__, __getattr__ = lazy_names(
-    __name__,
-    {
-        "coord.workers.functions.stages": "listed template",
-        "coord.workers.errors": (
-            "NothingToRetry PipelineEnded PipelineFailed PipelineStillRunning UnknownPipeline"
-        ),
-        "coord.workers.gates.conditions": (
-            "AllOf AnyOf Drained Ended JobExists PipelineDone QueueSize RunTime Signal "
-            "Approval Size Time Waited"
-        ),
-        "coord.workers.pipelines.job_explanation": "explain_job",
-        "coord.workers.pipelines.progress": "GroupProgress PipelineProgress",
-        "coord.workers.pipelines.results": "Failure",
-        "coord.workers.pipelines.retry_plan": "StageRetry",
-        "coord.workers.pipelines.run": "Run RunState StageState",
-        "coord.workers.pipelines.spec": "Collect ForEach JobTemplate Pipeline Stage",
-        "coord.workers.pipelines.store": "PipelineStore",
-    },
+from coord.public_names import public_dir
+lazy from coord.workers.errors import (
+    NothingToRetry,
+    PipelineEnded,
+    PipelineFailed,
+    PipelineStillRunning,
+    UnknownPipeline,
 )
+lazy from coord.workers.gates.conditions import (
+    AllOf,
+    AnyOf,
+    Approval,
+    Drained,
+    Ended,
+    JobExists,
+    PipelineDone,
+    QueueSize,
+    RunTime,
+    Signal,
+    Size,
+    Time,
+    Waited,
+)
+lazy from coord.workers.pipelines.job_explanation import explain_job
+lazy from coord.workers.pipelines.progress import GroupProgress, PipelineProgress
+lazy from coord.workers.pipelines.results import Failure
+lazy from coord.workers.pipelines.retry_plan import StageRetry
+lazy from coord.workers.pipelines.run import Run, RunState, StageState
+lazy from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
+lazy from coord.workers.pipelines.store import PipelineStore
+
+__all__ = [
+    "AllOf",
+    "AnyOf",
+    "Approval",
+    "Collect",
+    "Drained",
+    "Ended",
+    "Failure",
+    "ForEach",
+    "GroupProgress",
+    "JobExists",
+    "JobTemplate",
+    "NothingToRetry",
+    "Pipeline",
+    "PipelineDone",
+    "PipelineEnded",
+    "PipelineFailed",
+    "PipelineProgress",
+    "PipelineStillRunning",
+    "PipelineStore",
+    "QueueSize",
+    "Run",
+    "RunState",
+    "RunTime",
+    "Signal",
+    "Size",
+    "Stage",
+    "StageRetry",
+    "StageState",
+    "Time",
+    "UnknownPipeline",
+    "Waited",
+    "explain_job",
+]
+__dir__ = public_dir(__name__)

@@ -6,10 +6,9 @@ store again, so a new steward continues where the last one stopped.
 
 import asyncio
 
-import structlog
-
 from coord.client.concurrency.tasks import first_of
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
@@ -22,7 +21,7 @@ from coord.workers.steward.chore import Tenure
 
 STEPS_AT_ONCE = 32
 
-log = structlog.get_logger("pipelines")
+log = EventLog("pipelines")
 
 
 class PipelineChore:

@@ -18,7 +18,7 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.process.lazy_log import LazyLog
+from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotLeader
@@ -42,7 +42,7 @@ from coord.workers.steward.chore import EarliestDueWatch, Tenure
 
 SLICE_KEYS = 2_000  # deleted at once, in a few milliseconds
 
-log = LazyLog("pipelines")
+log = EventLog("pipelines")
 
 
 async def forget_for_ever(tenure: Tenure, timer: Timer) -> None:

@@ -126,9 +126,7 @@ def adapt_definition(
         else:
             changed_stages.append(name)
     # Add an empty stage for each name that a kept stage still refers to.
-    for name in [
-        linked_name for stage in stages.values() for linked_name in (*stage.needs, *stage.feeds)
-    ]:
+    for name in [*(*stage.needs, *stage.feeds) for stage in stages.values()]:
         stages.setdefault(name, Stage(name))
     spec = replace(new, stages=tuple(stages.values()))
     _check_size_and_cycles(spec)

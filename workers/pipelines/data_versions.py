@@ -8,7 +8,6 @@ continues as it does without versions.
 
 import hashlib
 from collections.abc import Callable
-from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -31,7 +30,7 @@ from coord.workers.pipelines.tally import Tally
 
 _DIGEST_CHARS = 32
 
-GetTally: TypeAlias = Callable[[str], Tally]
+type GetTally = Callable[[str], Tally]
 
 
 def compare_version(spec: Pipeline, run: Run, name: str, tally: GetTally) -> Run:

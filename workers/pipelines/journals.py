@@ -86,9 +86,7 @@ async def delete_stopped_journals(
     flows = await find_kept_journals(client, places, jobs)
     for offset in range(0, len(flows), JOURNALS_AT_ONCE):
         chunk = flows[offset : offset + JOURNALS_AT_ONCE]
-        delete_ops = [
-            op for flow in chunk for op in (*flow.build_delete_ops(), ops.delete(flow.history))
-        ]
+        delete_ops = [*(*flow.build_delete_ops(), ops.delete(flow.history)) for flow in chunk]
         if not (await client.txn(guards, delete_ops)).succeeded:
             return False
     return True

@@ -101,7 +101,7 @@ async def read_other_work(
     if not any(run.firing.params for run in (own, *runs)):
         return frozenset()
     stored = await read_schedule_as(job_space.client, job_space.places, schedule, _Schedule)
-    given_names = (name for run in (own, *runs) for name in run.firing.params or ())
+    given_names = (*(run.firing.params or ()) for run in (own, *runs))
     defaults = stored.params if stored else dict.fromkeys(given_names)
     work = get_work(defaults, own)
     return frozenset(str(run.job_id) for run in runs if get_work(defaults, run) != work)

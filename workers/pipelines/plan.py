@@ -18,7 +18,6 @@ repair then retries the failed jobs that the earlier stage ignored.
 import heapq
 import math
 from collections.abc import Callable, Mapping
-from typing import TypeAlias
 
 import msgspec
 from attrs import field, frozen
@@ -80,7 +79,7 @@ CAUSES_NAMED = 3
 _ACTIVE_STATES = frozenset({StageState.OPEN, StageState.RUNNING})
 _NOT_ENDED = frozenset(StageState) - STAGE_ENDED
 
-_Ending: TypeAlias = tuple[StageState, str, str]
+type _Ending = tuple[StageState, str, str]
 """The final state of a stage that does not open, with its cause and the code of that cause."""
 
 
@@ -149,7 +148,7 @@ class Clear:
     stage: str
 
 
-Work: TypeAlias = Release | RetryFailedJobs | EndJobs | Clear
+type Work = Release | RetryFailedJobs | EndJobs | Clear
 
 
 def advance(spec: Pipeline, run: Run, facts: Facts) -> Run:

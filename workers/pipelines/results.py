@@ -73,7 +73,7 @@ class Failure(msgspec.Struct, frozen=True):
     cause: str
 
     @classmethod
-    def of_stage(cls, stage: str, cause: str) -> "Failure":
+    def of_stage(cls, stage: str, cause: str) -> Failure:
         """Return the failure of a stage as a whole."""
         return cls(stage, "", "", {}, State.DEAD, cause)
 

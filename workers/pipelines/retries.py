@@ -171,7 +171,7 @@ class PreparedRetry:
         """Whether the pipeline has not ended."""
         return self.run.state not in RUN_ENDED
 
-    def with_stage(self, name: str, stage_run: StageRun) -> "PreparedRetry":
+    def with_stage(self, name: str, stage_run: StageRun) -> PreparedRetry:
         """Return a copy of this retry that leaves the stage `name` in a different state."""
         return evolve(self, after=self.after.with_stage(name, stage_run))
 

@@ -113,7 +113,7 @@ class Leftovers:
     durable: Collection[str] = ()
     lost: Mapping[str, Sequence[str]] = field(factory=dict)
 
-    def without(self, stage: str, job: str) -> "Leftovers":
+    def without(self, stage: str, job: str) -> Leftovers:
         """Return the counts after a failed job is given up, which counts it as a success."""
         lost_jobs = {
             name: [job_id for job_id in jobs if job_id != job] for name, jobs in self.lost.items()
@@ -655,9 +655,7 @@ def _check_feeds(
     Added jobs do not record their origin, so all are deleted, and some would not be added again.
     """
     feeders = [stage for stage in spec.stages if stage.name in opened_stages]
-    cleared_stages = {
-        fed_name for stage in feeders if stage.name in restart_reasons for fed_name in stage.feeds
-    }
+    cleared_stages = {*stage.feeds for stage in feeders if stage.name in restart_reasons}
     for stage in feeders:
         if stage.name not in restart_reasons and (
             shared := cleared_stages.intersection(stage.feeds)

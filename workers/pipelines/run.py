@@ -330,7 +330,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
         code = self.cause_code or cause_codes.code_of_old_stop(self.cause)
         return self.state is RunState.FAILED and code == cause_codes.STAGE_FAILED
 
-    def with_stage(self, name: str, stage: StageRun) -> "Run":
+    def with_stage(self, name: str, stage: StageRun) -> Run:
         """Return the run with one stage replaced."""
         new_run = msgspec.structs.replace(self, stages={**self.stages, name: stage})
         if "_index" in vars(self) and name in self.stages:
@@ -338,7 +338,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
         return new_run
 
     @cached_property
-    def _index(self) -> "_Index":
+    def _index(self) -> _Index:
         return _Index.of(self.stages)
 
 
@@ -359,7 +359,7 @@ class _Index:
     changed: frozenset[str] = frozenset()
 
     @classmethod
-    def of(cls, stages: Mapping[str, StageRun]) -> "_Index":
+    def of(cls, stages: Mapping[str, StageRun]) -> _Index:
         by_state: dict[StageState, list[str]] = {state: [] for state in StageState}
         for name, stage_run in stages.items():
             by_state[stage_run.state].append(name)
@@ -370,7 +370,7 @@ class _Index:
             frozenset(name for name, stage_run in stages.items() if stage_run.reviving),
         )
 
-    def with_change(self, name: str, before: StageRun, after: StageRun) -> "_Index":
+    def with_change(self, name: str, before: StageRun, after: StageRun) -> _Index:
         by_state = dict(self.by_state)
         if before.state is not after.state:
             by_state[before.state] -= {name}
@@ -393,7 +393,7 @@ def is_skipped_as_unchanged(stage_run: StageRun) -> bool:
 def stages_in(run: Run, *states: StageState) -> list[str]:
     """Return the names of a run's stages in any of the given states, in definition order."""
     index = run._index
-    names = (name for state in states for name in index.by_state[state])
+    names = (*index.by_state[state] for state in states)
     return sorted(names, key=index.positions.__getitem__)
 
 

@@ -161,7 +161,7 @@ class JobTemplate(
         )
         return template._with_headers(headers) if headers else template
 
-    def with_arg(self, name: str, value: object) -> "JobTemplate":
+    def with_arg(self, name: str, value: object) -> JobTemplate:
         """Return a copy with one more argument."""
         return replace(self, args={**self.args, name: value})
 
@@ -306,7 +306,7 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         name_groups = (
             (source,) if isinstance(source, str) else source for source in self.inputs.values()
         )
-        return tuple(name for names in name_groups for name in names)
+        return tuple(*names for names in name_groups)
 
     @property
     def calls(self) -> tuple[JobTemplate, ...]:
@@ -434,12 +434,12 @@ class Pipeline(
     @cached_property
     def fed(self) -> frozenset[str]:
         """The stages to which jobs of others may add jobs."""
-        return frozenset(name for stage in self.stages for name in stage.feeds)
+        return frozenset(*stage.feeds for stage in self.stages)
 
     @property
     def store_leaves(self) -> list[StoreLeaf]:
         """The gates' conditions on anything outside the pipeline, without duplicates."""
-        all_leaves = (leaf for stage in self.stages for leaf in store_leaves(stage.gate))
+        all_leaves = (*store_leaves(stage.gate) for stage in self.stages)
         return list(dict.fromkeys(all_leaves))
 
     def waits_for_runs_of(self, schedule: str) -> bool:
@@ -460,7 +460,7 @@ class Pipeline(
     @cached_property
     def signal_names(self) -> list[str]:
         """The signals and approvals that the pipeline's gates wait for, without duplicates."""
-        names = (name for stage in self.stages for name in signal_names_of(stage.gate))
+        names = (*signal_names_of(stage.gate) for stage in self.stages)
         return list(dict.fromkeys((*names, *self.approvals)))
 
     @cached_property

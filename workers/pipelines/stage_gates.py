@@ -73,9 +73,7 @@ class StageGates:
         if not stages:
             self.forget(pipeline)
             return {}
-        all_triggers = [
-            trigger for stage in stages for trigger in stage_triggers(self._places, stage, run)
-        ]
+        all_triggers = [*stage_triggers(self._places, stage, run) for stage in stages]
         # Register before reading, so that a change during the read wakes the pipeline again.
         self._watches.follow(pipeline, all_triggers)
         known_revisions = self._wait_revisions.get(pipeline, {})

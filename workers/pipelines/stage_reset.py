@@ -64,7 +64,7 @@ async def clear_stage(
             purges = await build_purge_txns(client, space, jobs if prefix == ended_prefix else [])
             delete_slice = ops.delete(prefix, range_end=ops.key_after(kvs[-1].key))
             # If a dead job has changed meanwhile, the next call finds the same slice.
-            purge_guards = [guard for purge in purges for guard in purge.compare]
+            purge_guards = [*purge.compare for purge in purges]
             clear_op = ops.txn(
                 purge_guards, [delete_slice, *(ops.txn((), purge.ops) for purge in purges)]
             )

@@ -8,11 +8,11 @@ stewards act at once, or a step is sent twice, only one of them takes effect.
 from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
-import structlog
 from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.errors import Misuse
+from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, RangeReply, TxnOp
 from coord.workers.gates.windows import OWN_OPENINGS_LEVEL, Opening, own_opening_key
@@ -75,7 +75,7 @@ STAGES_A_STEP = 64
 # The most gates that open in one step. Each adds operations to the step's transaction.
 GATES_A_STEP = 20
 
-log = structlog.get_logger("pipelines")
+log = EventLog("pipelines")
 
 
 @frozen
@@ -342,14 +342,14 @@ class Stepper:
         self, snapshot: _Snapshot, run: Run, batches: Mapping[str, Batch]
     ) -> bool:
         """Commit batches; return True if they must be rebuilt because a queue has a limit."""
-        txn_ops = [op for batch in batches.values() for op in batch.steps]
+        txn_ops = [*batch.steps for batch in batches.values()]
         new_run = run
         for name, batch in batches.items():
             new_run = new_run.with_stage(name, batch.stage)
             if batch.stage.state is StageState.OPEN:
                 txn_ops += self._build_filling_markers(snapshot, name, batch.filled)
-        guards = dict.fromkeys(guard for batch in batches.values() for guard in batch.compare)
-        queues = tuple(dict.fromkeys(queue for batch in batches.values() for queue in batch.queues))
+        guards = dict.fromkeys(*batch.compare for batch in batches.values())
+        queues = tuple(dict.fromkeys(*batch.queues for batch in batches.values()))
         reads = limit_reads(self._job_space.places, queues)
         limit_replies = await self._commit(snapshot, new_run, txn_ops, tuple(guards), reads)
         limited_queues = {
@@ -459,9 +459,7 @@ class Stepper:
             for name, observation in snapshot.observed.items()
             if new_run.stages[name].opened_unix_ms
         )
-        gate_guards = dict.fromkeys(
-            guard for observation in opened_gates for guard in observation.guards
-        )
+        gate_guards = dict.fromkeys(*observation.guards for observation in opened_gates)
         # With `fail_fast`, each newly failed stage gets a notice that stops the pipeline's jobs.
         known_stops = failed_stages(snapshot.id, snapshot.run)
         stops = [] if new_run.state in RUN_ENDED else failed_stages(snapshot.id, new_run)
@@ -590,10 +588,9 @@ def _find_stages_done_waiting(snapshot: _Snapshot, new_run: Run) -> list[str]:
 def _with_version_deletes(snapshot: _Snapshot, new_run: Run) -> _Snapshot:
     """Invalidate the versions of the running partitions that stages no longer wait for."""
     deletes = tuple(
-        delete
+        *tally.delete_running_versions()
         for name in _find_stages_done_waiting(snapshot, new_run)
         for tally in snapshot.observed[name].tallies.values()
-        for delete in tally.delete_running_versions()
     )
     return evolve(snapshot, source_records=deletes) if deletes else snapshot
 

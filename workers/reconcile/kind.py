@@ -2,7 +2,7 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable
-from typing import ClassVar, Generic, Self, TypeVar
+from typing import ClassVar, Self
 
 import msgspec
 from attrs import evolve, frozen
@@ -12,11 +12,10 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.reconcile.merge import Fields
 
-T = TypeVar("T")
 WITH_CONFLICTS = b'{"conflicts"'
 
 
-class Kind(ABC, Generic[T]):
+class Kind[T](ABC):
     """Describes how one kind of definition is encoded, split into fields, and written.
 
     A *source* is an application or a file that declares definitions. People can also edit them
@@ -75,7 +74,7 @@ class Kind(ABC, Generic[T]):
         """Tell whether another source's declaration of this name means the stored entry."""
         return True
 
-    def check_comparable(self, stored: T, declared: T) -> None:
+    def check_comparable(self, stored: T, declared: T) -> None:  # noqa: B027
         """Raise Misuse if this process cannot tell how two versions differ."""
 
     async def read_manual_switches(self, name: str, stored: T) -> Callable[[T], T] | None:
@@ -85,7 +84,7 @@ class Kind(ABC, Generic[T]):
         """
         return None
 
-    def recording_switches(self, declared: T) -> "Kind[T]":
+    def recording_switches(self, declared: T) -> Kind[T]:
         """Return a kind whose `write` also records the switches that the source now asks for.
 
         While a manual switch is on, the stored value does not show what applies after it.
@@ -98,7 +97,7 @@ class Kind(ABC, Generic[T]):
 
 
 @frozen
-class Definition(Generic[T]):
+class Definition[T]:
     """A schedule, gate or limit as its source declares it.
 
     Attributes:

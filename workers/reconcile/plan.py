@@ -11,12 +11,12 @@ history equals the declaration, the edits made since that version are kept.
 """
 
 from collections.abc import Callable, Collection
-from typing import Generic, Literal
+from typing import Literal
 
 from attrs import frozen
 
 from coord.errors import Misuse
-from coord.workers.reconcile.kind import Definition, Kind, LastDeclared, T
+from coord.workers.reconcile.kind import Definition, Kind, LastDeclared
 from coord.workers.reconcile.merge import (
     Difference,
     changed_fields,
@@ -65,7 +65,7 @@ class Change:
 
 
 @frozen
-class Plan(Generic[T]):
+class Plan[T]:
     """A change, with the definition and the record to store; None stands for their absence.
 
     `changes_held_switch` tells whether the source has changed a switch that people have also set.
@@ -78,7 +78,7 @@ class Plan(Generic[T]):
     changes_held_switch: bool = False
 
 
-def plan(
+def plan[T](
     definition: Definition[T],
     source: str,
     stored: T | None,
@@ -142,7 +142,7 @@ def plan(
     )
 
 
-def drift_of(
+def drift_of[T](
     kind: Kind[T], source: str, stored: T | None, declared: T | None, conflicts: Collection[str]
 ) -> Drift:
     """Return how two versions differ; a conflict is over once they agree on its field."""
@@ -154,7 +154,9 @@ def drift_of(
     return Drift(source, edits, tuple(edit.field for edit in edits if edit.field in conflicts))
 
 
-def _diff_versions(kind: Kind[T], stored: T | None, declared: T | None) -> tuple[Difference, ...]:
+def _diff_versions[T](
+    kind: Kind[T], stored: T | None, declared: T | None
+) -> tuple[Difference, ...]:
     if stored is None or declared is None:
         return differences({EXISTS: stored is not None}, {EXISTS: declared is not None})
     stored_fields = kind.fields(stored)
@@ -165,7 +167,7 @@ def _diff_versions(kind: Kind[T], stored: T | None, declared: T | None) -> tuple
     return tuple(difference for difference in found if difference.field in reported)
 
 
-def _merge_definition(
+def _merge_definition[T](
     definition: Definition[T], base: T | None, stored: T | None
 ) -> tuple[T | None, set[str]]:
     """Return the definition to store, and the fields that are in conflict."""
@@ -194,7 +196,7 @@ def _merge_definition(
         return stored, changed_fields(stored_fields, declared_fields) - kind.switches
 
 
-def _overwrite_stored(definition: Definition[T], stored: T | None) -> T | None:
+def _overwrite_stored[T](definition: Definition[T], stored: T | None) -> T | None:
     """Return the declared value, but with the stored values of the fields that it does not state.
 
     Unless the definition overwrites, switches that are turned on also stay on.

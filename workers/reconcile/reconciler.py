@@ -36,7 +36,6 @@ from coord.workers.reconcile.kind import (
     Definition,
     Kind,
     LastDeclared,
-    T,
     decode_record,
     record_key,
 )
@@ -88,7 +87,7 @@ class Reconciler:
     places: Places
     activity: ActivityLog
 
-    async def declare(self, definition: Definition[T]) -> None:
+    async def declare[T](self, definition: Definition[T]) -> None:
         """Apply one declaration of a program, and log what keeps it from taking effect."""
         if collect(definition):
             return
@@ -148,7 +147,7 @@ class Reconciler:
         """Apply definitions one by one. Call `diff` first, so that a faulty one changes nothing."""
         return [await self._apply(definition, source) for definition in definitions]
 
-    async def records(self, kind: Kind[T], name: str = "") -> dict[str, LastDeclared]:
+    async def records[T](self, kind: Kind[T], name: str = "") -> dict[str, LastDeclared]:
         """Read the declaration records of a kind, or of one name; empty without permission."""
         prefix = record_key(self.places, kind.name)
         kvs: Mapping[bytes, KeyValue] = {}
@@ -157,12 +156,12 @@ class Reconciler:
         decoded = ((key, decode_record(kvs[key].value)) for key in sorted(kvs))
         return {key.removeprefix(prefix).decode(): record for key, record in decoded if record}
 
-    async def conflicts(self, kind: Kind[T]) -> list[Change]:
+    async def conflicts[T](self, kind: Kind[T]) -> list[Change]:
         """Return the definitions of a kind that are in conflict with their sources."""
         prefix = record_key(self.places, kind.name)
         changes = []
         pages = Pages(self.client, prefix, limit=CONFLICTS_MAX, value_prefix=WITH_CONFLICTS)
-        for kv in [kv async for page in pages for kv in page.kvs]:
+        for kv in [*page.kvs async for page in pages]:
             name = kv.key.removeprefix(prefix).decode(errors="replace")
             if (record := decode_record(kv.value)) and record.conflicts:
                 stored = only(await self.client.get(kind.key(name)))
@@ -185,7 +184,7 @@ class Reconciler:
         with if_permitted():
             await self.client.txn(success=[ops.delete(record_key(self.places, kind, name))])
 
-    async def _apply(
+    async def _apply[T](
         self, definition: Definition[T], source: str, *, has_record: bool = True
     ) -> Change:
         """Commit one definition, or keep its older defaults if the user may not replace them."""
@@ -205,7 +204,9 @@ class Reconciler:
         )
         return change
 
-    async def _commit(self, definition: Definition[T], source: str, *, has_record: bool) -> Change:
+    async def _commit[T](
+        self, definition: Definition[T], source: str, *, has_record: bool
+    ) -> Change:
         """Plan and commit one definition, retrying after concurrent changes."""
         for _ in range(TRIES_MAX):
             planned, txn = await self._prepare(definition, source, has_record=has_record)
@@ -214,7 +215,7 @@ class Reconciler:
                 return planned.change
         raise Contended
 
-    async def _prepare(
+    async def _prepare[T](
         self, definition: Definition[T], source: str, *, has_record: bool = True
     ) -> tuple[Plan[T], PendingTxn]:
         """Read the stored state; return the plan for a definition, and its transaction."""
@@ -265,7 +266,7 @@ class Reconciler:
             )
         return planned, PendingTxn((*compare, *txn.compare), tuple(txn_ops))
 
-    async def _record_activity(self, definition: Definition[T], planned: Plan[T]) -> None:
+    async def _record_activity[T](self, definition: Definition[T], planned: Plan[T]) -> None:
         """Record a change in the activity log; without values, which may be secret."""
         change = planned.change
         by = definition.by
@@ -293,7 +294,7 @@ def source_name(given: str) -> str:
     return name
 
 
-def drift(kind: Kind[T], stored: T | None, record: LastDeclared) -> Drift:
+def drift[T](kind: Kind[T], stored: T | None, record: LastDeclared) -> Drift:
     """Return how a stored definition differs from its last declaration."""
     declared = None if record.has_left else kind.decode(record.value)
     return drift_of(kind, record.source, stored, declared, record.conflicts)
@@ -321,7 +322,7 @@ def conflict_text(change: Change) -> str:
     return "it was removed manually, and stays removed"
 
 
-def _check_takeover(definition: Definition[T], source: str, record: LastDeclared) -> None:
+def _check_takeover[T](definition: Definition[T], source: str, record: LastDeclared) -> None:
     """Let an entry move to another source, but refuse a different entry with the same name."""
     kind = definition.kind
     if record.source in ("", source) or record.has_left or definition.overwrite:
@@ -336,7 +337,7 @@ def _check_takeover(definition: Definition[T], source: str, record: LastDeclared
     raise Misuse(detail)
 
 
-async def _infer_record(definition: Definition[T], stored: T | None) -> LastDeclared | None:
+async def _infer_record[T](definition: Definition[T], stored: T | None) -> LastDeclared | None:
     """Infer a missing record if an earlier stored version equals the declaration.
 
     Definitions that were stored by 0.3.0, for example, have no record.

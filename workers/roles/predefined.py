@@ -162,9 +162,7 @@ def operator(
         return (permission("readwrite", space, prefix=True),)
     layout = Places(space)
     edit_permissions = (
-        edit_permission
-        for name in dict.fromkeys(schedules)
-        for edit_permission in _schedule_edit_permissions(layout, name)
+        *_schedule_edit_permissions(layout, name) for name in dict.fromkeys(schedules)
     )
     return (*viewer(space), _grant_pattern(layout.activity, b""), *edit_permissions)
 

@@ -92,7 +92,7 @@ class Renewal:
 
 def job_spaces(roles: Iterable[RoleInfo]) -> set[bytes]:
     """Return the default job space, and those that some roles seem to be made for."""
-    return {SPACE_DEFAULT, *(space for role in roles for space in _spaces_of(role))}
+    return {SPACE_DEFAULT, *(*_spaces_of(role) for role in roles)}
 
 
 def renewal(role: RoleInfo, spaces: Collection[bytes], recipe: RoleRecipe | None = None) -> Renewal:
@@ -215,9 +215,7 @@ def _recognize_recipe(role: RoleInfo, spaces: Collection[bytes]) -> Renewal:
         permission.key for permission in current_permissions if permission.key in spaces
     }
     for recipe in (
-        candidate
-        for space in sorted(whole_spaces | _spaces_of(role))
-        for candidate in _iter_candidate_recipes(role, space)
+        *_iter_candidate_recipes(role, space) for space in sorted(whole_spaces | _spaces_of(role))
     ):
         try:
             old_permissions = {

@@ -10,7 +10,7 @@ msgpack if arguments contain bytes. The first byte distinguishes the two, as for
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 import msgspec
 
@@ -49,7 +49,7 @@ CATCH_UP_MS = 3_600_000
 BACKFILL_MAX = 10_000  # scheduled times per request
 KEEP_RUNS = 100
 FOR_GOOD = 2**53 - 1  # the end of an indefinite pause, in Unix milliseconds
-DeadlineKind: TypeAlias = Literal["start_by", "finish_by"]
+DeadlineKind = Literal["start_by", "finish_by"]
 # The job of a schedule that starts a pipeline. Older versions ignore such a schedule as invalid.
 NO_JOB = Job("")
 
@@ -57,7 +57,7 @@ NO_JOB = Job("")
 # --- rules ----------------------------------------------------------------------------------------
 
 
-When: TypeAlias = Rule | str | timedelta | datetime
+When = Rule | str | timedelta | datetime
 """A rule, or a simple value for one: a cron line, an interval, or a time with its zone."""
 
 
@@ -245,7 +245,7 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
         is_movable = self.expires_ms > 0 or isinstance(self.rule, Once)
         return self.owes_all or (self.runs_however_late and not is_movable)
 
-    def says_the_same(self, other: "Schedule") -> bool:
+    def says_the_same(self, other: Schedule) -> bool:
         """Tell whether two schedules are equal, ignoring who edited them, when and why."""
         return (
             msgspec.structs.replace(
@@ -258,7 +258,7 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
             == self
         ) and same(_job_args_of(self), _job_args_of(other))
 
-    def starts_the_same(self, other: "Schedule") -> bool:
+    def starts_the_same(self, other: Schedule) -> bool:
         """Tell whether the runs of two schedules get the same calls and parameters."""
         own_calls, other_calls = (
             (schedule.runs, _args_without_marks(schedule), schedule.params)

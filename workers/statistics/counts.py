@@ -50,7 +50,7 @@ class Counts(msgspec.Struct, array_like=True):
         times = (*self.new_failures_unix_ms, unix_ms)
         self.new_failures_unix_ms = (min(times), max(times))
 
-    def add(self, other: "Counts") -> None:
+    def add(self, other: Counts) -> None:
         """Add other counts to these."""
         self.done += other.done
         self.retried += other.retried

@@ -16,7 +16,7 @@ import msgspec
 
 from coord.client import ops
 from coord.errors import CoordError
-from coord.process.lazy_log import LazyLog
+from coord.process.event_log import EventLog
 from coord.protocol.requests import Put, TxnReply
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
@@ -44,7 +44,7 @@ SNOOZING_PATIENCE_MS = 3 * DAY_MS  # a job may be waiting for the end of a weeke
 _MARKS_MAX = 100  # in one write
 _PERIODS_MAX = 12  # kept while they cannot be written
 
-log = LazyLog("workers")
+log = EventLog("workers")
 
 
 def only_snoozes(job: Job, snoozes: int, now_unix_ms: int) -> bool:

@@ -159,7 +159,7 @@ async def commit_likely_txns(
     failed_groups = [
         group for group, is_done in zip(groups, group_successes, strict=True) if not is_done
     ]
-    retries = [txn for group in failed_groups if len(group) > 1 for txn in group]
+    retries = [*group for group in failed_groups if len(group) > 1]
     retry_successes = iter(await commit_txns(tenure, retries))
     return [
         is_done or (len(group) > 1 and next(retry_successes))
@@ -198,8 +198,8 @@ def _group_for_merging(txns: Sequence[PendingTxn]) -> Iterator[Sequence[PendingT
 
 
 def _merge_txns(txns: Sequence[PendingTxn]) -> PendingTxn:
-    compare = dict.fromkeys(condition for txn in txns for condition in txn.compare)
-    return PendingTxn(tuple(compare), tuple(op for txn in txns for op in txn.ops))
+    compare = dict.fromkeys(*txn.compare for txn in txns)
+    return PendingTxn(tuple(compare), tuple(*txn.ops for txn in txns))
 
 
 async def _send_batch(

@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import compress
 
-import structlog
 from attrs import define, frozen
 
 from coord.client import ops
 from coord.errors import Misuse
+from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
@@ -44,7 +44,7 @@ ENTRIES_MAX = 256  # entries handled per read
 PAGE_ENTRIES = 1000
 STUCK_PAUSE_MS = 100  # pause if none of the due entries could be carried out
 
-log = structlog.get_logger("steward")
+log = EventLog("steward")
 
 
 @frozen
@@ -67,14 +67,14 @@ class DueSteps:
         """Build one transaction per entry. All entries must belong to different jobs."""
         starts = range(0, len(entries), ENTRIES_MAX)
         parts = [self._build_batch(entries[start : start + ENTRIES_MAX]) for start in starts]
-        return [txn for part in await asyncio.gather(*parts) for txn in part]
+        return [*part for part in await asyncio.gather(*parts)]
 
     async def _build_batch(self, entries: Sequence[Due]) -> list[PendingTxn]:
         """Read the jobs and queue limits of entries together, and build their transactions."""
         queues = sorted({due.job.queue for due in entries})
         keys = [self._tenure.places.queue(queue).limit for queue in queues]
         keys_per_entry = [self._list_candidate_keys(due) for due in entries]
-        keys += [key for candidate_keys in keys_per_entry for key in candidate_keys]
+        keys += [*candidate_keys for candidate_keys in keys_per_entry]
         kvs = iter(await read_keys(self._tenure.client, keys))
         limited_queues = {queue for queue in queues if next(kvs) is not None}
         txns = []
@@ -170,7 +170,7 @@ class DueChore:
             elif not sweep.has_remaining:
                 await watch.sleep(sweep.next_unix_ms, self._timer)
 
-    async def _sweep(self, tenure: Tenure, steps: DueSteps) -> "_SweepResult":
+    async def _sweep(self, tenure: Tenure, steps: DueSteps) -> _SweepResult:
         """Carry out all due entries, page by page; the next page is read while one is written."""
         start = tenure.places.due
         end = ops.prefix_end(tenure.places.due)

@@ -12,12 +12,12 @@ from collections.abc import Sequence
 from itertools import accumulate
 
 import msgspec
-import structlog
 from msgspec.structs import replace
 
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import NotLeader
@@ -45,7 +45,7 @@ WINDOW_BATCHES = 8
 QUOTA_PAUSE_MS = 250
 ERROR_PAUSE_MS = 1_000
 
-log = structlog.get_logger("steward")
+log = EventLog("steward")
 
 
 class FanOutChore:
@@ -187,7 +187,7 @@ class _Release:
         names_by_queue = {
             queue: quotas_over(queue, quotas) for queue in {job.queue for job in jobs}
         }
-        for name in sorted({name for names in names_by_queue.values() for name in names}):
+        for name in sorted({*names for names in names_by_queue.values()}):
             usage = await measure(self._client, self._places, name, quotas[name])
             indexes = [index for index, job in enumerate(jobs) if name in names_by_queue[job.queue]]
             sizes = (Usage(1, len(jobs[index].value)) for index in indexes)

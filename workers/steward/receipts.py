@@ -7,7 +7,7 @@ to it. Receipts therefore have their own leases, and this chore examines those t
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from coord.client import ops
 from coord.errors import Misuse
@@ -22,9 +22,7 @@ from coord.workers.jobs.operations.ids import is_row_id
 from coord.workers.jobs.queries.lookup import find_all
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.steward.chore import Tenure, commit_txns
-
-if TYPE_CHECKING:
-    from coord.client.client import Client
+lazy from coord.client.client import Client
 
 EVERY_MS = DAY_MS // 4
 SOON_MS = 3 * EVERY_MS  # so that two rounds may be missed

@@ -8,11 +8,11 @@ holder is being cancelled, and becomes dead if the holder's key was made from di
 import asyncio
 from collections.abc import Sequence
 
-import structlog
 from attrs import frozen
 from msgspec.structs import replace
 
 from coord.client import ops
+from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.timer import Timer
@@ -36,7 +36,7 @@ TRIES_MAX = 3  # in a row for one key; then the others have their turn
 STUCK_PAUSE_MS = 100  # if no spawn could be carried out
 CANCEL_PAUSE_MS = 1_000  # if all wait for holders to stop, which an undo can make long
 
-log = structlog.get_logger("steward")
+log = EventLog("steward")
 
 
 @frozen

@@ -12,10 +12,9 @@ import contextlib
 from collections.abc import Sequence
 from typing import Literal
 
-import structlog
-
 from coord.client.concurrency.beat import next_beat
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader, SessionLost
 from coord.recipes.parts.interfaces import KeptLease
@@ -32,7 +31,7 @@ STEADY_MS = 30_000  # after this time without a failure, pauses are short again
 SET_BACK_MS = 1_000  # a larger backward step of the clock restarts the chores
 RESIGN_TIMEOUT_S = 1.0  # after that, the leadership ends with the session
 
-log = structlog.get_logger("steward")
+log = EventLog("steward")
 
 
 class Steward:

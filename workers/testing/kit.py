@@ -26,7 +26,7 @@ import warnings
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from coord.aliases import Duration, milliseconds, to_seconds
 from coord.errors import Misuse
@@ -53,14 +53,11 @@ from coord.workers.testing.kit_stores import patch_store_wait
 from coord.workers.testing.kit_world import KitWorld
 from coord.workers.testing.kit_world import StillRunning as StillRunning
 from coord.workers.testing.kit_world import Stuck as Stuck
+lazy from coord.workers import blocking
 
 START = "2026-01-01T00:00:00"
 PATIENCE_S = 5.0
 UNNOTICED_LOGGER = "coord.kit"
-if TYPE_CHECKING:
-    from coord.workers import blocking
-
-R = TypeVar("R")
 
 
 class _Common:
@@ -282,12 +279,12 @@ class Kit(_Common):
         return wrap(self._portal, self._world.client)
 
     @property
-    def schedules(self) -> "blocking.ScheduleStore":
+    def schedules(self) -> blocking.ScheduleStore:
         """A blocking ScheduleStore."""
         return cast("blocking.ScheduleStore", self._make_blocking_store(self._make_schedule_store))
 
     @property
-    def pipelines(self) -> "blocking.PipelineStore":
+    def pipelines(self) -> blocking.PipelineStore:
         """A blocking PipelineStore."""
         return cast(
             "blocking.PipelineStore",
@@ -295,12 +292,12 @@ class Kit(_Common):
         )
 
     @property
-    def limits(self) -> "blocking.LimitStore":
+    def limits(self) -> blocking.LimitStore:
         """A blocking LimitStore."""
         return cast("blocking.LimitStore", self._make_blocking_store(LimitStore))
 
     @property
-    def gates(self) -> "blocking.GateStore":
+    def gates(self) -> blocking.GateStore:
         """A blocking GateStore."""
         return cast("blocking.GateStore", self._make_blocking_store(GateStore))
 
@@ -313,7 +310,7 @@ class Kit(_Common):
     ) -> BlockingProxy:
         return wrap(self._portal, _make_store(kind, self._world))
 
-    def _wait_for(self, work: Coroutine[Any, Any, R]) -> R:
+    def _wait_for[R](self, work: Coroutine[Any, Any, R]) -> R:
         return self._driver.drive(self._world.answered(work))
 
     def _set_nesting_depth(self, depth: int) -> None:

@@ -10,7 +10,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, TypeVar
+from typing import Any
 
 import attrs
 
@@ -19,7 +19,6 @@ from coord.workers.child.attempt import Execution, is_coroutine
 from coord.workers.flows.recorder import JobWait
 from coord.workers.testing.kit_reach import CLOSED, refuse_in_a_loop
 
-R = TypeVar("R")
 AWAIT_TURNS_MAX = 1_000  # iterations of the loop in which a function waits for a running coroutine
 
 
@@ -90,7 +89,7 @@ class Driver:
         elif self._calls or turns > AWAIT_TURNS_MAX:
             job_wait.is_given_up.set()
 
-    def drive(self, work: Coroutine[Any, Any, R]) -> R:
+    def drive[R](self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine to its end, and the functions called meanwhile.
 
         Raises:
@@ -118,7 +117,7 @@ class Driver:
                 task.cancel()
                 self._loop.run_until_complete(asyncio.wait((task,)))
 
-    async def host(self, work: Coroutine[Any, Any, R]) -> R:
+    async def host[R](self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine in the kit's loop, and return its result.
 
         The caller may be in another loop, such as that of a test client. A helper thread then

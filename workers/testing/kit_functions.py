@@ -57,7 +57,7 @@ class KitFunctions:
         """The subscriptions of its event handlers."""
         return self._app.subscriptions
 
-    def _find(self, name: str) -> "KitFunction | None":
+    def _find(self, name: str) -> KitFunction | None:
         """Return the function with a name; None if there is none."""
         original = self._app._find(name)
         if original is None:

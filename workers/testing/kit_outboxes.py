@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any
 
 from attrs import Factory, define
+lazy from sqlalchemy import event
 
 from coord.errors import Misuse
 from coord.workers.app.app import App
@@ -117,8 +118,6 @@ class KitOutboxes:
 
     def _release_at_commit(self, session: Any, written: _Written, row: str) -> None:
         """Mark a row as released when the session commits its current transaction."""
-        from sqlalchemy import event
-
         transaction = session.get_transaction()
 
         def on_commit(_: object) -> None:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.client.concurrency.portal import Portal
 from coord.errors import Misuse
@@ -10,7 +10,6 @@ from coord.workers.app.connections import Connections
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.kit_outboxes import KitOutboxes
 
-R = TypeVar("R")
 CLOSED = "the test kit is closed"
 Wait = Callable[[Coroutine[Any, Any, Any]], Any]
 
@@ -38,7 +37,7 @@ class KitPortal(Portal):
         """Always True, because the portal has no thread that could race with the caller."""
         return True
 
-    def run(self, work: Coroutine[Any, Any, R]) -> R:
+    def run[R](self, work: Coroutine[Any, Any, R]) -> R:
         """Run `work` in the loop of the kit and return its result.
 
         Raises:
@@ -73,7 +72,7 @@ class KitConnections(Connections):
         """Return the store of the kit."""
         return self._store
 
-    def wait(self, work: Coroutine[Any, Any, R]) -> R:
+    def wait[R](self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine and return its result."""
         return self._kit_portal.run(work)
 

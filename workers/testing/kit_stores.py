@@ -3,7 +3,7 @@
 import functools
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from contextlib import aclosing, suppress
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from coord.workers.functions.driven import DrivenStore, driven
 from coord.workers.jobs.errors import UnknownJob
@@ -13,7 +13,6 @@ from coord.workers.jobs.queries.waits import IndexedOutcome
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.kit_failures import Failures
 
-T = TypeVar("T")
 Method = Callable[..., Coroutine[Any, Any, Any]]
 
 
@@ -22,7 +21,7 @@ class World(Protocol):
 
     failures: Failures
 
-    async def awaited(self, work: Coroutine[Any, Any, T]) -> T:
+    async def awaited[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Return the result of `work`; if it waits, run everything that can run now."""
 
     async def run_if_eager(self) -> None:
@@ -33,7 +32,7 @@ def _make_eager_method(name: str) -> Any:
     """Wrap a `JobStore` method so that an eager kit runs the ready jobs after each call."""
 
     @functools.wraps(getattr(JobStore, name))
-    async def call(self: "KitStore", *args: Any, **kwargs: Any) -> Any:
+    async def call(self: KitStore, *args: Any, **kwargs: Any) -> Any:
         answer = await getattr(JobStore, name)(self, *args, **kwargs)  # a test may patch it
         await self.world.run_if_eager()
         return answer
@@ -50,7 +49,7 @@ class KitStore(DrivenStore):
     signal = _make_eager_method("signal")
     signal_or_start = _make_eager_method("signal_or_start")
 
-    async def awaited(self, work: Coroutine[Any, Any, T]) -> T:
+    async def awaited[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Await `work`, running the kit's jobs if it has to wait."""
         return await self.world.awaited(work)
 

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Sized
 from contextlib import asynccontextmanager
 from contextvars import Context, ContextVar, copy_context
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.client import ops
 from coord.errors import Misuse
@@ -42,7 +42,6 @@ EMPTY_TURNS = 3  # loop iterations without another ready task, after which all t
 TURNS = 1_000  # iterations without a request, if some task is always ready
 NAME = "kit"
 _STUCK = "nothing more can run until time passes; call advance()"
-R = TypeVar("R")
 Host = Callable[[Coroutine[Any, Any, Any]], Coroutine[Any, Any, Any]]
 _is_answered = ContextVar("whether the world runs for this task", default=False)
 
@@ -150,7 +149,7 @@ class KitWorld:
             if await self.outboxes.take():  # rows that were set aside
                 await self._run_until_idle(depth)
 
-    async def answered(self, work: Coroutine[Any, Any, R]) -> R:
+    async def answered[R](self, work: Coroutine[Any, Any, R]) -> R:
         """Return the result of `work`; if it waits, run everything that can run now.
 
         Raises:
@@ -185,7 +184,7 @@ class KitWorld:
             work_task.cancel()
             await asyncio.wait((work_task,))
 
-    async def awaited(self, work: Coroutine[Any, Any, R]) -> R:
+    async def awaited[R](self, work: Coroutine[Any, Any, R]) -> R:
         """Like `answered`, but only await `work` if called from a job or within `answered`."""
         if _is_answered.get() or current_job() is not None:
             return await work
@@ -256,7 +255,7 @@ class KitWorld:
             run_finished.set_result(None)
         self._inspector.raise_faults()
 
-    async def _await_in_kit_loop(self, work: Coroutine[Any, Any, R]) -> R:
+    async def _await_in_kit_loop[R](self, work: Coroutine[Any, Any, R]) -> R:
         answer: R = await (work if self._host is None else self._host(work))
         return answer
 
@@ -407,12 +406,12 @@ class _CountingClient(LocalClient):
         self.is_closed = False
         """Whether the kit is closed; requests would otherwise wait for ever."""
 
-    def _write(self, op: WriteOp, kind: type[R]) -> R:
+    def _write[R](self, op: WriteOp, kind: type[R]) -> R:
         self._count()
         self._on_write()
         return super()._write(op, kind)
 
-    def _read(self, op: ReadOp, kind: type[R]) -> R:
+    def _read[R](self, op: ReadOp, kind: type[R]) -> R:
         self._count()
         reply = super()._read(op, kind)
         self._on_read(reply)

@@ -162,7 +162,7 @@ def _look_up(region: str, working_days: bool) -> str:
         Misuse: the region is unknown, or the package `holidays` is missing.
     """
     try:
-        import holidays
+        import holidays  # noqa: PLC0415
     except ImportError:
         raise Misuse(f"holidays {region!r} needs a package: pip install holidays") from None
     country, _, part = region.strip().upper().partition("-")

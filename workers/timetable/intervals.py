@@ -8,7 +8,7 @@ the list of holes and the conditions that wait for another schedule all read it 
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 from enum import Enum
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any
 
 import msgspec
 from attrs import frozen
@@ -30,7 +30,7 @@ KEPT_RUNS_MAX = 10_000
 KEPT_MS = 400 * DAY_MS
 # Stored in place of a run's ID for a scheduled time that was marked as done.
 NO_PIPELINE = "0" * 20
-StartedId: TypeAlias = JobId | Any
+StartedId = JobId | Any
 """A JobId, or the id of a pipeline as a str. With Any, callers that know need no check."""
 
 

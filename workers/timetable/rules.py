@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Literal, TypeAlias
+from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
@@ -10,7 +10,7 @@ from coord.aliases import AliasedMeta, Duration
 from coord.workers.jobs.fields.unknown_fields import Rewritten
 from coord.workers.timetable.calendar import Calendar
 
-CalendarUnit: TypeAlias = Literal["days", "weeks", "months"]
+CalendarUnit = Literal["days", "weeks", "months"]
 
 
 class Cron(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, tag="cron"):

@@ -156,7 +156,7 @@ class HeldJob(msgspec.Struct, eq=False):
     rewrites: int = 0
     is_restartable: bool = True
     reported_by: frozenset[str] = frozenset()
-    decision: "Decision | None" = None
+    decision: Decision | None = None
     is_regained: bool = False
     is_probe: bool = False
     progressed_unix_ms: int = 0
@@ -187,7 +187,7 @@ class HeldJob(msgspec.Struct, eq=False):
         """Note that the child starts the attempt."""
         self.started_unix_ms = now_unix_ms
 
-    def decide(self, decision: "Decision") -> None:
+    def decide(self, decision: Decision) -> None:
         """Note what happens to the job next."""
         self.decision = decision
 
@@ -346,7 +346,7 @@ class HeldJob(msgspec.Struct, eq=False):
         """Count the job's attempts from 1 again."""
         self.attempt = 1
 
-    def reduced_to(self, job: Job) -> "HeldJob":
+    def reduced_to(self, job: Job) -> HeldJob:
         """Return a copy with a smaller value, for the transaction that stores its outcome."""
         return msgspec.structs.replace(self, job=job)
 

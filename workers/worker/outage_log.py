@@ -1,10 +1,9 @@
 """Logs the errors of requests that a worker retries."""
 
-import structlog
-
 from coord.client.retrying import OnError
+from coord.process.event_log import EventLog
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 def warn(event: str, **log_fields: str) -> OnError:

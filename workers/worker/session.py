@@ -15,10 +15,9 @@ import asyncio
 import contextlib
 from collections.abc import Sequence
 
-import structlog
-
 from coord.client.concurrency.tasks import unless
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
@@ -61,7 +60,7 @@ from coord.workers.worker.telemetry import WorkerCounters
 
 CLAIM_LOST = "its claim was lost"
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class WorkerSession:
@@ -238,7 +237,7 @@ class WorkerSession:
             if held.run or held.started_unix_ms or held.recorded_s
         ]
 
-    async def _take_over(self, previous: "WorkerSession") -> None:
+    async def _take_over(self, previous: WorkerSession) -> None:
         """Reclaim the jobs of a lost session, and stop those that could not be reclaimed."""
         context = self._context
         jobs = previous._list_started_jobs()

@@ -3,7 +3,6 @@
 import math
 import os
 import re
-import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
@@ -29,10 +28,7 @@ def usable_processors(own_groups: Path = _OWN_GROUPS, groups: Path = _GROUPS) ->
         own_groups: the file that lists the cgroups of this process; see cgroups(7).
         groups: the folder where cgroups are mounted.
     """
-    if sys.platform == "linux":
-        cpu_count = len(os.sched_getaffinity(0))
-    else:
-        cpu_count = os.cpu_count() or 1
+    cpu_count = os.process_cpu_count() or 1
     cpu_limits = (
         cpu_limit
         for folder in _iter_cgroup_folders(own_groups, groups)
@@ -171,7 +167,7 @@ def _validate_queues(instance: object, attribute: object, value: tuple[str, ...]
 
 
 def _validate_excluded_queues(
-    instance: "WorkerSettings", attribute: object, value: tuple[str, ...]
+    instance: WorkerSettings, attribute: object, value: tuple[str, ...]
 ) -> None:
     """Raise unless each excluded queue matches a served pattern and is not itself listed."""
     if conflicts := sorted({*instance.queues} & {*value}):
@@ -184,7 +180,7 @@ def _validate_excluded_queues(
 
 
 def _validate_queue_slots(
-    instance: "WorkerSettings", attribute: object, value: Mapping[str, int]
+    instance: WorkerSettings, attribute: object, value: Mapping[str, int]
 ) -> None:
     """Raise unless each queue with its own slots is served and has at least one slot."""
     for queue, slots in value.items():

@@ -11,14 +11,14 @@ import os
 import random
 import socket
 from collections.abc import Coroutine, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
-import structlog
 from attrs import evolve
 
 from coord.client.concurrency.tasks import unless
 from coord.client.retrying import RETRY_S
 from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
+from coord.process.event_log import EventLog
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.liveness import liveness_session
@@ -45,11 +45,12 @@ from coord.workers.worker_registry import (
     WorkerEntry,
     read_live_workers,
 )
+lazy from coord.workers.declarations.seals import require_seals_if_new
+lazy from coord.workers.doctor.relays import expect_relays
 
 RANDOM: Draw = random.SystemRandom().random
-T = TypeVar("T")
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class Worker:
@@ -292,8 +293,6 @@ class Worker:
     async def _warn_about_outboxes(self) -> None:
         """Warn once that this worker runs no relay, so that `coord doctor` expects another."""
         if self._needs_relay_notice and (names := self._pool.application.outboxes):
-            from coord.workers.doctor.relays import expect_relays
-
             hint = "start a Relay, or `coord outbox relay`, unless one runs elsewhere"
             log.warning("this worker runs no relay", outboxes=", ".join(names), hint=hint)
             self._needs_relay_notice = False
@@ -379,12 +378,10 @@ class Worker:
         """Let a new application require seals. Its first registration makes it an existing one."""
         functions = self._pool.known.functions
         if names := {name for name in functions if functions[name].requires_seal}:
-            from coord.workers.declarations.seals import require_seals_if_new  # slow to import
-
             store = JobStore(self._client, self.places, self._timer)
             await require_seals_if_new(store, self._pool.application.source, names)
 
-    async def _unless_stopped(self, work: Coroutine[Any, Any, T]) -> T | None:
+    async def _unless_stopped[T](self, work: Coroutine[Any, Any, T]) -> T | None:
         """Return the result of `work`, or None if the worker is told to stop first."""
         return await unless(self.shutdown.at_least(self._ending_urgency), work, None)
 

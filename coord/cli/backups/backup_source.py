@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -13,11 +13,9 @@ from coord.backup.catalog import EPOCH, parse_name, time_text
 from coord.cli.moments import past_moment
 from coord.process.text_files import decode_text
 from coord.transport.secret_paths import HIDDEN_PATH, is_evidently_path
-
-if TYPE_CHECKING:
-    from coord.backup.archive import Archive
-    from coord.backup.description import Listing
-    from coord.backup.replay import Restored
+lazy from coord.backup.archive import Archive
+lazy from coord.backup.description import Listing
+lazy from coord.backup.replay import Restored, restore
 
 _DAYS_MAX = 1000 * 365
 _RAW_KEY_BYTES = 32
@@ -87,10 +85,8 @@ def is_continuous(place: str) -> bool:
     return is_folder and any(map(parse_name, os.listdir(place)))
 
 
-def open_archive(place: str, key_file: Path | None, *, may_be_new: bool = False) -> "Archive":
+def open_archive(place: str, key_file: Path | None, *, may_be_new: bool = False) -> Archive:
     """Return the backup in a folder or at a URL."""
-    from coord.backup.archive import Archive  # slow to import, and plain snapshots do without
-
     is_new = may_be_new and place and not os.path.exists(place)
     if not ("://" in place or os.path.isdir(place) or is_new):
         raise click.UsageError(f"{place!r} is not a folder or URL")
@@ -104,16 +100,14 @@ def open_archive(place: str, key_file: Path | None, *, may_be_new: bool = False)
 
 
 def restore_point(
-    archive: "Archive",
+    archive: Archive,
     until: str | None,
     revision: int | None,
     cluster: int | None,
-    listing: "Listing | None" = None,
+    listing: Listing | None = None,
     scratch: Path | None = None,
-) -> "Restored":
+) -> Restored:
     """Build the store that `point_options` choose; see coord.backup.replay.restore."""
-    from coord.backup.replay import restore
-
     if until is None:
         return restore(archive, listing, revision=revision, cluster=cluster, scratch=scratch)
     if revision is not None:
@@ -125,7 +119,7 @@ def restore_point(
     return restore(archive, listing, until_unix_ms=unix_ms, cluster=cluster, scratch=scratch)
 
 
-def point_text(point: "Restored") -> str:
+def point_text(point: Restored) -> str:
     """Describe the chosen point."""
     when = "" if point.unix_ms is None else f" ({time_text(point.unix_ms)})"
     return f"revision {point.store.revision}{when} of cluster {point.cluster:016x}"

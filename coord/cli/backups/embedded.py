@@ -6,6 +6,7 @@ import shutil
 import signal
 import time
 from typing import Any
+lazy import fcntl  # not on Windows, which has no embedded store
 
 import click
 
@@ -96,8 +97,6 @@ def restore(source: str | None, salvage: bool, **options: Any) -> None:
     Example:
         coord embedded restore /var/backups/embedded.snap
     """
-    import fcntl  # not on Windows, which has no embedded store
-
     if salvage == (source is not None):
         raise click.UsageError("pass either a backup to restore or --salvage")
     place = place_of(os.environ)
@@ -142,8 +141,6 @@ def running_pid(place: EmbeddedPlace) -> int | None:
     path = place.home / "lock"
     if not path.exists():
         return None
-    import fcntl  # not on Windows, which has no embedded store
-
     with path.open("r+") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -5,6 +5,8 @@ from collections.abc import Iterable
 import attrs
 import click
 
+lazy from coord.backup.job_spaces import pending_work
+
 _QUEUES_SHOWN = 20
 
 
@@ -37,8 +39,6 @@ class RestorePreview:
 
 def print_preview(snapshot: Iterable[bytes], *, is_held: bool, prefix: bytes = b"") -> bool:
     """Print the unfinished work under a prefix of a snapshot; return whether there is any."""
-    from coord.backup.job_spaces import pending_work  # slow to import
-
     jobs, schedules = pending_work(snapshot, prefix)
     lines = [
         f"unfinished jobs in {queue} at that point: {count}"

@@ -3,7 +3,7 @@
 import asyncio
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import click
 
@@ -16,9 +16,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.store import JobStore
 from coord.workers.recovery import restore as job_recovery
-
-if TYPE_CHECKING:
-    from coord import aio
+lazy from coord import aio
 
 
 @click.command(name="restore-queue")

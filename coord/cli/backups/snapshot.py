@@ -7,7 +7,6 @@ import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -55,12 +54,14 @@ from coord.store.snapshots.restart import (
     start_revision,
     survey,
 )
-
-if TYPE_CHECKING:
-    from coord.backup.archive import Archive
-    from coord.backup.description import Listing
-    from coord.backup.replay import Restored
-    from coord.node.data_folder.offline import OfflineMember
+lazy from coord.backup.archive import Archive
+lazy from coord.backup.description import Listing
+lazy from coord.backup.job_spaces import spaces_of
+lazy from coord.backup.replay import Restored
+lazy from coord.node.data_folder.offline import OfflineMember
+lazy from coord.node.data_folder.restore import restore_member
+lazy from coord.workers.jobs.fleet.holds import RESTORE
+lazy from coord.workers.jobs.keys import Places
 
 Amend = Callable[[Iterator[bytes], Mapping[bytes, bytes], int, int], Mapping[bytes, bytes]]
 """Takes a backup's pieces, the keys added to it, its revision and lineage; returns new values."""
@@ -230,9 +231,6 @@ def restore(
         coord snapshot restore /var/lib/coord/n3 --majority-lost --name n3 \\
             --data-dir /var/lib/coord-2/n3 --initial-cluster n3=tcp://127.0.0.1:7431
     """
-    # Imported here, so that other snapshot commands need not load a node.
-    from coord.node.data_folder.restore import restore_member
-
     members = parse_initial_cluster(initial_cluster)
     config = _config(name, data_dir, members, cluster_token)
     file = Path(source)
@@ -317,17 +315,17 @@ def restore(
 
 
 def _checked_point(
-    archive: "Archive",
+    archive: Archive,
     until: str | None,
     revision: int | None,
     cluster: int | None,
     scratch: Path,
     preview: RestorePreview,
     when_checked: Callable[[], bool],
-) -> "Restored":
+) -> Restored:
     """Build the chosen point, and call `when_checked`, which tells if it has stopped a member."""
 
-    def ends(listing: "Listing") -> set[tuple[int, int]]:
+    def ends(listing: Listing) -> set[tuple[int, int]]:
         return {(span.end.cluster, span.end.last) for span in listing.spans}
 
     listing = archive.listing()
@@ -343,7 +341,7 @@ def _checked_point(
     return restore_point(archive, until, revision, cluster, later, scratch)
 
 
-def _print_folder(offline: "OfflineMember", *, salvage: bool, majority_lost: bool) -> None:
+def _print_folder(offline: OfflineMember, *, salvage: bool, majority_lost: bool) -> None:
     if salvage:
         click.echo(what_is_lost(offline))
     if majority_lost or not salvage:
@@ -352,10 +350,6 @@ def _print_folder(offline: "OfflineMember", *, salvage: bool, majority_lost: boo
 
 def _holds(pieces: Iterator[bytes]) -> tuple[dict[bytes, str], Collection[int]]:
     """Return the keys that hold all job spaces with a line for each, and the workers' leases."""
-    from coord.backup.job_spaces import spaces_of  # slow to import
-    from coord.workers.jobs.fleet.holds import RESTORE
-    from coord.workers.jobs.keys import Places
-
     spaces = spaces_of(pieces)
     holds = {}
     for space in sorted(spaces.found):

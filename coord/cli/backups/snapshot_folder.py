@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -15,22 +14,18 @@ from coord.protocol.model import KeyValue
 from coord.protocol.parts import DamagedPart
 from coord.store.snapshots.blocks import KeyRows
 from coord.store.snapshots.blockstream import BlockReader
+lazy from coord.node.clients.guard import read_auth_keys
+lazy from coord.node.data_folder.offline import OfflineMember, read_offline, salvage_offline
+lazy from coord.transport.zmtp import raise_file_limit
 
-if TYPE_CHECKING:
-    from coord.node.data_folder.offline import OfflineMember
 
-
-def read_folder(folder: Path, salvage: bool = False) -> "OfflineMember":
+def read_folder(folder: Path, salvage: bool = False) -> OfflineMember:
     """Read a stopped member's data folder without changing it; with `salvage`, a damaged one.
 
     Raises:
         CoordError: those of coord.node.data_folder.offline.read_offline; for damage, the message
             also names the folder.
     """
-    # Imported here, so that other snapshot commands need not load a node.
-    from coord.node.data_folder.offline import read_offline, salvage_offline
-    from coord.transport.zmtp import raise_file_limit
-
     raise_file_limit()  # all part files stay open, and a large store has thousands
     try:
         return salvage_offline(folder) if salvage else read_offline(folder)
@@ -49,8 +44,6 @@ def log_ins_to_keep(folder: Path, pieces: Iterable[bytes]) -> dict[bytes, bytes]
     Raises:
         CoordError: as in `read_folder`.
     """
-    from coord.node.clients.guard import read_auth_keys  # see read_folder
-
     if requires_log_ins(pieces):
         return {}
     try:
@@ -75,15 +68,15 @@ def keys_in(pieces: Iterable[bytes], prefixes: tuple[bytes, ...]) -> dict[bytes,
 
 def _rows(pieces: Iterable[bytes]) -> Iterator[KeyValue]:
     reader = BlockReader()
-    blocks = (block for piece in pieces for block in reader.feed(piece))
-    return (kv for block in blocks if type(block) is KeyRows for kv in block.rows)
+    blocks = (*reader.feed(piece) for piece in pieces)
+    return (*block.rows for block in blocks if type(block) is KeyRows)
 
 
 def _requires_log_ins(kvs: Iterable[KeyValue]) -> bool:
     return any(kv.key == STAMP and stamps.decode(kv.value).enabled for kv in kvs)
 
 
-def check_alone(found: "OfflineMember", folder: Path) -> None:
+def check_alone(found: OfflineMember, folder: Path) -> None:
     """Refuse to create a new cluster from a member whose old cluster may still be alive.
 
     Raises:
@@ -99,7 +92,7 @@ def check_alone(found: "OfflineMember", folder: Path) -> None:
     )
 
 
-def what_is_taken(found: "OfflineMember") -> str:
+def what_is_taken(found: OfflineMember) -> str:
     """Describe what the new cluster contains, and what may be missing."""
     uncertain = found.last_index - found.commit_index
     return (
@@ -109,7 +102,7 @@ def what_is_taken(found: "OfflineMember") -> str:
     )
 
 
-def what_is_lost(member: "OfflineMember") -> str:
+def what_is_lost(member: OfflineMember) -> str:
     """Describe what the damage of a folder has cost."""
     lines = [f"salvaged: all entries up to {member.last_index}"]
     if member.lost_entries:
@@ -143,7 +136,7 @@ def _key_text(key: bytes | None, otherwise: str) -> str:
     return repr(key)[1:] if key else otherwise
 
 
-def print_offline(found: "OfflineMember", form: Format) -> None:
+def print_offline(found: OfflineMember, form: Format) -> None:
     """Print the end of a member's log and a summary of its store."""
     store = found.store
 
@@ -186,5 +179,5 @@ def print_offline(found: "OfflineMember", form: Format) -> None:
     )
 
 
-def _written(member: "OfflineMember") -> str:
+def _written(member: OfflineMember) -> str:
     return datetime.fromtimestamp(member.written_s, UTC).isoformat(timespec="seconds")

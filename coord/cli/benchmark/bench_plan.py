@@ -40,7 +40,7 @@ class LoadPlan:
         return json.dumps(attrs.asdict(self)).encode() + b"\n"
 
     @staticmethod
-    def from_line(line: bytes) -> "LoadPlan":
+    def from_line(line: bytes) -> LoadPlan:
         """Read a plan back."""
         fields = json.loads(line)
         return LoadPlan(**{**fields, "endpoints": tuple(fields["endpoints"])})

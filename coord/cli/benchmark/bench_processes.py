@@ -21,7 +21,7 @@ class Share:
     ended_ns: int
     failed: int
     first_failure: str
-    took_ns: "array[int]"
+    took_ns: array[int]
 
 
 def run_plans(plans: list[LoadPlan]) -> list[Share]:
@@ -54,13 +54,13 @@ def run_plans(plans: list[LoadPlan]) -> list[Share]:
             _end(worker)
 
 
-def _send_line(worker: "subprocess.Popen[bytes]", line: bytes) -> None:
+def _send_line(worker: subprocess.Popen[bytes], line: bytes) -> None:
     assert worker.stdin is not None
     worker.stdin.write(line)
     worker.stdin.flush()
 
 
-def _read_line(worker: "subprocess.Popen[bytes]") -> bytes:
+def _read_line(worker: subprocess.Popen[bytes]) -> bytes:
     assert worker.stdout is not None
     line = worker.stdout.readline()
     if not line.endswith(b"\n"):
@@ -68,7 +68,7 @@ def _read_line(worker: "subprocess.Popen[bytes]") -> bytes:
     return line
 
 
-def _read_share(worker: "subprocess.Popen[bytes]") -> Share:
+def _read_share(worker: subprocess.Popen[bytes]) -> Share:
     head = json.loads(_read_line(worker))
     assert worker.stdout is not None
     took_ns = array("q")
@@ -76,7 +76,7 @@ def _read_share(worker: "subprocess.Popen[bytes]") -> Share:
     return Share(took_ns=took_ns, **head)
 
 
-def _end(worker: "subprocess.Popen[bytes]") -> None:
+def _end(worker: subprocess.Popen[bytes]) -> None:
     for stream in (worker.stdin, worker.stdout):
         if stream is not None:
             stream.close()

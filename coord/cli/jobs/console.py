@@ -24,6 +24,8 @@ from coord.process.parent_death import die_with_parent
 from coord.process.supervisor import Supervisor
 from coord.workers.codecs.sealing import make_sealer
 from coord.workers.jobs.store import JobStore
+lazy from coord.workers.console import server  # its libraries are an extra
+lazy from coord.workers.console.sessions import Sessions
 
 _GC_THRESHOLD = 50_000  # new objects; else a list of all schedules spends a sixth on collections
 
@@ -136,9 +138,6 @@ def console(
     if parent_pid is not None:
         die_with_parent(parent_pid, signal.SIGTERM)
     check_installed()
-    from coord.workers.console import server  # its libraries are an extra
-    from coord.workers.console.sessions import Sessions
-
     loaded, endpoints = load_for(app, click.get_current_context().params)
     application = loaded.app if loaded else None
     if decode and application is None:

@@ -10,6 +10,7 @@ from contextlib import contextmanager, redirect_stdout
 
 import click
 import msgspec
+lazy from rich.progress import BarColumn, Progress, TimeElapsedColumn
 
 from coord.cli.exits import ExitCode
 from coord.cli.jobs.parts.application import named_app
@@ -23,6 +24,10 @@ from coord.cli.output import (
 )
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+lazy from coord.cli.jobs.waiting_work import Work, check_future_jobs, check_plain_jobs
+lazy from coord.cli.rich_console import EscapingConsole
+lazy from coord.workers.flows.check import Forecast, check_jobs
+lazy from coord.workers.schedules.scheduler.beat_queues import is_beat_queue
 
 LINES_APART_S = 5.0
 SAMPLES = 3
@@ -79,11 +84,6 @@ async def check(
         coord job check -A shop.jobs
         coord job check orders -A shop.jobs -w json
     """
-    # Only here, as they import the whole replay.
-    from coord.cli.jobs.waiting_work import Work, check_future_jobs, check_plain_jobs
-    from coord.workers.flows.check import Forecast, check_jobs
-    from coord.workers.schedules.scheduler.beat_queues import is_beat_queue
-
     if (loaded := named_app()) is None:
         raise click.UsageError("name the code to check with -A MODULE, or in COORD_APP")
     app = loaded.app
@@ -181,10 +181,6 @@ def silence_output() -> Iterator[None]:
 def _progress() -> Iterator[Callable[[str], None]]:
     """Yield a function that shows how far the check is: as a bar, or in a line now and then."""
     if sys.stderr.isatty():
-        from rich.progress import BarColumn, Progress, TimeElapsedColumn
-
-        from coord.cli.rich_console import EscapingConsole
-
         columns = BarColumn(), TimeElapsedColumn(), "{task.description}"
         with Progress(*columns, console=EscapingConsole(stderr=True), transient=True) as bars:
             task = bars.add_task("", total=None)

@@ -25,6 +25,8 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.jobs.operations.signals import is_awaited, signal_warning
 from coord.workers.jobs.store import JobStore
+lazy from coord.workers.actions.flows import plan_redo, plan_resolution
+lazy from coord.workers.flows.check import predict_suspension, resolve_checked
 
 IDEMPOTENCY_KEY = click.option(
     "--idempotency-key",
@@ -148,8 +150,6 @@ async def redo(store: JobStore, form: Format, job_id: JobId, step: str, by: str,
     Example:
         coord job redo orders:5000000000000012a0000 --from 'ship#1'
     """
-    from coord.workers.actions.flows import plan_redo  # slow to import
-
     count = await confirm_plan(
         store.job_space,
         lambda _: plan_redo(store.job_space, job_id, step),
@@ -221,16 +221,12 @@ async def _announce_repetition(store: JobStore, job_id: JobId, *, alike: bool, y
     suspension = view.suspension
     loaded = named_app()
     if loaded is not None and "new" not in view.choices and view.found.job is not None:
-        from coord.workers.flows.check import predict_suspension  # it imports the whole replay
-
         with silence_output():
             suspension = await predict_suspension(store.job_space, loaded.app._find, view.found)
     if steps := describe_repeatable_steps(view, suspension):
         text = f"these completed steps of {job_id} may run again, {WITH_NEW_KEYS}: {steps}"
         others = ". The same applies to the other jobs with this cause" if alike else ""
         click.echo(f"warning: {text}{others}", err=True)
-        from coord.workers.actions.flows import plan_resolution  # slow to import
-
         foreseen = None if suspension is view.suspension else suspension
         await confirm_plan(
             store.job_space,
@@ -285,8 +281,6 @@ async def resolve(
     if choice == "new":
         await _announce_repetition(store, job_id, alike=alike, yes=yes)
     if (loaded := named_app()) is not None:
-        from coord.workers.flows.check import resolve_checked  # it imports the whole replay
-
         with silence_output():
             count = await resolve_checked(
                 flows, store.job_space, loaded.app._find, job_id, choice, by=by, alike=alike

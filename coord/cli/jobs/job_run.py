@@ -16,6 +16,9 @@ from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.plain import to_plain
 from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.job import plain_value
+lazy from coord.workers.testing.kit import Kit
+lazy from coord.workers.testing.kit_flows import NotDeterministic
+lazy from coord.workers.testing.kit_world import Stuck
 
 # A person at a breakpoint takes longer than any limit.
 _ONCE_AND_NOW = OptionChanges(
@@ -45,10 +48,6 @@ def run(name: str, arguments: Sequence[str], given: str | None, app: str) -> Non
     Example:
         coord job run send to=ann@example.org -A shop.jobs:app
     """
-    from coord.workers.testing.kit import Kit  # slow to import
-    from coord.workers.testing.kit_flows import NotDeterministic
-    from coord.workers.testing.kit_world import Stuck
-
     application = load(app).app
     call = typed_call(name, app, arguments, given, _ONCE_AND_NOW, Catalog(application))
     logging.basicConfig(level=logging.INFO, format="%(message)s")

@@ -1,12 +1,10 @@
 """`coord job wait`: wait for jobs, and show their progress."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from msgspec.structs import replace
@@ -28,9 +26,7 @@ from coord.workers.jobs.job import JobId, JobOutcome, plain_result
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-
-if TYPE_CHECKING:
-    from coord.cli.jobs.bars import Bars
+lazy from coord.cli.jobs.bars import Bars, bars_for
 
 POLL_S = 1.0
 POLLED_JOBS_MAX = 20
@@ -111,8 +107,6 @@ class _Waiting:
                 self._print(job_id, outcome)
 
     async def _with_bars(self) -> None:
-        from coord.cli.jobs.bars import bars_for  # slow to import
-
         async with AsyncExitStack() as stack:
             board = await stack.enter_async_context(
                 Board(self._store.client, self._store.places.progress)

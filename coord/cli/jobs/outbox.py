@@ -184,7 +184,7 @@ def status(relays: list[Relay], form: Format) -> int:
     Example:
         coord outbox status -A shop.jobs postgresql://db/shop -w json
     """
-    backlogs = [backlog for relay in relays for backlog in relay.waiting()]
+    backlogs = [*relay.waiting() for relay in relays]
     rows = ((backlog.rows, round(backlog.oldest_s), backlog.reason) for backlog in backlogs)
     print_result(
         form,

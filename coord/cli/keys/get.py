@@ -133,7 +133,7 @@ def _order(order: str | None, sort_by: str | None) -> SortOrder:
 
 def print_get(reply: RangeReply) -> None:
     """Print the answer in simple form."""
-    print_bytes(*(line for kv in reply.kvs for line in (kv.key, kv.value)))
+    print_bytes(*(*(kv.key, kv.value) for kv in reply.kvs))
 
 
 def get_json(reply: RangeReply) -> dict[str, Any]:

@@ -50,7 +50,7 @@ def _print_batch(batch: WatchBatch, form: Format) -> None:
     print_result(
         form,
         lambda: _batch_json(batch),
-        lambda: print_bytes(*(line for event in batch.events for line in _event_lines(event))),
+        lambda: print_bytes(*(*_event_lines(event) for event in batch.events)),
         lambda: "\n".join(map(_event_row, batch.events)),
     )
 

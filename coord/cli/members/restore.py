@@ -30,6 +30,9 @@ from coord.transport.addresses import secured
 from coord.wal.disk import ReadOnlyDisk
 from coord.wal.identity import IDENTITY_NAME
 from coord.wal.origin import ORIGIN_NAME, decode_origin
+lazy from coord.cli.backups import snapshot, snapshot_folder
+lazy from coord.cli.backups.snapshot_folder import read_folder
+lazy from coord.node.clients.guard import read_auth_keys
 
 _OF_ACCESS = (STAMP, server_passwords.PREFIX, invitation.PREFIX.encode())
 
@@ -236,8 +239,6 @@ def _restore_into(
     when_checked: Callable[[], bool],
 ) -> dict[str, str]:
     """Make the new data; return the passwords that the files of a prepared server must have."""
-    from coord.cli.backups import snapshot, snapshot_folder  # slow to import
-
     member = operator.member
     changes = UserChanges({})
     server = ServerPasswords(member.machine)
@@ -281,9 +282,6 @@ def _restore_into(
 
 def _last_access(member: LocalMember, revision: int, lineage: int) -> Keys | None:
     """Return the member's keys of users, unless they are lost or older than a backup."""
-    from coord.cli.backups.snapshot_folder import read_folder  # slow to import
-    from coord.node.clients.guard import read_auth_keys
-
     try:
         offline_member = read_folder(member.data)
     except Corruption, Misuse, OSError:  # the warnings of `restored_users` tell what that costs

@@ -15,6 +15,9 @@ from coord.cli.nodes.gateway_process import EXTRA, MODULES, kept_running
 from coord.client.config.credentials import read_password
 from coord.errors import Misuse
 from coord.process.parent_death import die_with_parent
+lazy from coord.cli.security.page_certificate import report_certificate
+lazy from coord.client.concurrency.event_loop import run
+lazy from coord.transport.zmtp import raise_file_limit
 
 _GC_THRESHOLD = 50_000  # new objects; most of them are gone when their request is answered
 
@@ -96,15 +99,11 @@ def gateway(
     if parent_pid is not None:
         die_with_parent(parent_pid, signal.SIGTERM)
     try:
-        from coord.gateway.serve import GatewaySettings, serve
+        from coord.gateway.serve import GatewaySettings, serve  # noqa: PLC0415
     except ModuleNotFoundError as error:
         if (error.name or "").partition(".")[0] not in MODULES:
             raise
         raise Misuse(EXTRA) from error
-    from coord.cli.security.page_certificate import report_certificate
-    from coord.client.concurrency.event_loop import run
-    from coord.transport.zmtp import raise_file_limit
-
     if not sibling:
         warn_own_store(endpoints)
     # Of a URL, only the certificates count: each of the gateway's clients logs in for itself.
@@ -162,12 +161,7 @@ def _same_options() -> list[str]:
     single = ("endpoints", "member", "cert_file", "key_file", "trusted_ca_file")
     return [
         *("--listen-etcd", given["listen_etcd"]),
-        *(
-            word
-            for name in single
-            if given[name]
-            for word in (f"--{name.replace('_', '-')}", given[name])
-        ),
-        *(word for url in given["member_urls"] for word in ("--member-url", url)),
-        *(word for user in given["cert_users"] for word in ("--cert-user", user)),
+        *(*(f"--{name.replace('_', '-')}", given[name]) for name in single if given[name]),
+        *(*("--member-url", url) for url in given["member_urls"]),
+        *(*("--cert-user", user) for user in given["cert_users"]),
     ]

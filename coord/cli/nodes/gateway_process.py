@@ -56,8 +56,8 @@ def gateway_beside(
     }
     options = [
         *("--listen-etcd", listen_etcd, "--endpoints", address, "--member", address),
-        *(word for url in urls for word in ("--member-url", url)),
-        *(word for option, (_, file) in tls_files.items() if file for word in (option, file)),
+        *(*("--member-url", url) for url in urls),
+        *(*(option, file) for option, (_, file) in tls_files.items() if file),
     ]
     with kept_running(options, environment=dict(tls_files.values())) as gateway:
 
@@ -71,7 +71,7 @@ def gateway_beside(
 @contextlib.contextmanager
 def kept_running(
     options: Iterable[str], said: bytes = b"", environment: Mapping[str, str] | None = None
-) -> Iterator["KeptGateway"]:
+) -> Iterator[KeptGateway]:
     """Run `coord gateway` for the duration of a `with` block, and restart it whenever it exits.
 
     Args:

@@ -63,7 +63,7 @@ def health(client: coord.Client, form: Format) -> int:
             click.echo(_as_line(check), err=bool(check.error))
 
     def print_warnings() -> None:
-        for warning in (warning for check in checks for warning in check.warnings):
+        for warning in (*check.warnings for check in checks):
             click.echo(f"warning: {warning}", err=True)
 
     rows = ((check.endpoint, not check.error, _took(check), check.error) for check in checks)

@@ -18,6 +18,12 @@ from coord.errors import CoordError, Corruption, Misuse, Refused
 from coord.process.echo import end_if_unread
 from coord.process.parent_death import die_with_parent
 from coord.transport.base import TransportError
+lazy import coord
+lazy from coord.cli.nodes.member_access import NOT_LET_IN, access_to_members
+lazy from coord.client.config.settings import endpoints_from
+lazy from coord.node.serve import serve as serve_node
+lazy from coord.node.server.logging import echo, make_log
+lazy from coord.wal.identity import IDENTITY_NAME
 
 _ASK_MS = 1_500.0  # time to find a client port at an address given to --join
 
@@ -148,18 +154,11 @@ def _refuse_misspelt_name(config: NodeConfig, members: Mapping[str, str]) -> Non
 
 
 def _addresses(join: str) -> tuple[str, ...]:
-    from coord.client.config.settings import endpoints_from
-
     return endpoints_from(join, {})
 
 
 def _members_at(typed: tuple[str, ...], config: NodeConfig) -> tuple[str, ...]:
     """Return the peer addresses for --join, which may also name client addresses."""
-    # Imported here, because a member that creates a cluster or has its data needs no client.
-    import coord
-    from coord.cli.nodes.member_access import NOT_LET_IN, access_to_members
-    from coord.wal.identity import IDENTITY_NAME
-
     if (config.data_dir / IDENTITY_NAME).exists():
         return typed  # already a member: its data folder has the addresses
     addresses = [config.client_tls.reached(address) for address in typed]
@@ -175,10 +174,6 @@ def _members_at(typed: tuple[str, ...], config: NodeConfig) -> tuple[str, ...]:
 
 
 def _run(config: NodeConfig, etcd_urls: Callable[[], tuple[str, ...]]) -> int:
-    # Imported here, so that a mistyped option is reported without loading the whole node.
-    from coord.node.serve import serve as serve_node
-    from coord.node.server.logging import echo, make_log
-
     if setting_sources := sources():
         log = make_log(config.name, config.log_level, config.log_format)
         log.info("settings read", file=setting_sources.file, variables=setting_sources.variables)

@@ -30,6 +30,7 @@ from pathlib import Path
 from typing import IO, Any
 
 import click
+lazy import psutil
 
 from coord.cli.exits import ExitCode
 from coord.cli.recipes.reaper import HEARD, NOT_EXECUTABLE, NOT_FOUND
@@ -211,8 +212,6 @@ async def _end(child: asyncio.subprocess.Process) -> None:
 
 
 def _end_tree(pid: int) -> None:
-    import psutil
-
     try:
         command = psutil.Process(pid)
         tree = [command, *command.children(recursive=True)]

@@ -154,4 +154,4 @@ def _rows(evaluation: ConditionState, depth: int = 0) -> list[tuple[str, int, in
         "" if evaluation.met is None else evaluation.met.by or f"revision {evaluation.met.revision}"
     )
     row = (2 * depth * " " + evaluation.condition, evaluation.value, evaluation.target, met)
-    return [row, *(child_row for part in evaluation.of for child_row in _rows(part, depth + 1))]
+    return [row, *(*_rows(part, depth + 1) for part in evaluation.of)]

@@ -3,7 +3,6 @@
 import asyncio
 import os
 from collections.abc import Awaitable
-from typing import TypeVar
 
 import click
 
@@ -19,7 +18,6 @@ from coord.recipes.parts.hold import Hold
 from coord.recipes.parts.waits import given_up
 
 TRY_MS = 1_000  # time for a member to answer, with --try
-T = TypeVar("T")
 
 
 @click.command(name="lock")
@@ -100,7 +98,7 @@ class _Until:
             return None
         return max(1.0, (self._at_s - asyncio.get_running_loop().time()) * 1000)
 
-    async def reached(self, asked: Awaitable[T]) -> T:
+    async def reached[T](self, asked: Awaitable[T]) -> T:
         """Return the result; raise Unavailable if no member answered in time."""
         try:
             async with asyncio.timeout_at(self._at_s):

@@ -4,16 +4,18 @@ import os
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import Misuse
-
-if TYPE_CHECKING:
-    from coord.certificates.certificate import Certificate
-    from coord.certificates.folder import CertificateFolder
+lazy from coord.certificates.certificate import Certificate, is_signed_by, read_certificate
+lazy from coord.certificates.folder import AUTHORITY, CertificateFolder, check_name, read_pem
+lazy from coord.certificates.hosts import plain_host
+lazy from coord.certificates.issuer import issue_client, issue_member, issue_server, make_authority
+lazy from coord.certificates.issuer import renew as renewed
+lazy from coord.server_setup.layout import Machine
 
 # Loading the certificate library takes time, so only the functions that need it import it.
 
@@ -46,8 +48,6 @@ _folder = click.option(
 
 def _find_folder() -> Path:
     """Return the default folder, or a prepared server's folder if only that one exists."""
-    from coord.server_setup.layout import Machine
-
     machine = Machine(os.environ.get("COORD_ROOT") or "/")
     is_server = os.path.isdir(machine.tls) and not os.path.exists(_FOLDER)
     return machine.tls if is_server else Path(_FOLDER)
@@ -90,9 +90,6 @@ def init(path: Path, days: int, force: bool) -> None:
     Example:
         coord cert init --dir /etc/coord/certs
     """
-    from coord.certificates.folder import AUTHORITY, CertificateFolder
-    from coord.certificates.issuer import make_authority
-
     folder = CertificateFolder(path)
     folder.add(AUTHORITY, make_authority(_now(), days), replace=force)
     _print_created(folder, AUTHORITY)
@@ -137,9 +134,6 @@ def issue(
         coord cert issue ann --client --days 30
         coord cert issue console --server --host console.example.org
     """
-    from coord.certificates.folder import AUTHORITY, CertificateFolder, check_name
-    from coord.certificates.issuer import issue_client, issue_member, issue_server
-
     check_name(name)
     if name == AUTHORITY:
         raise Misuse(
@@ -183,10 +177,6 @@ def renew(names: tuple[str, ...], path: Path, days: int | None) -> None:
     Example, to run every night:
         coord cert renew
     """
-    from coord.certificates.certificate import read_certificate
-    from coord.certificates.folder import AUTHORITY, CertificateFolder
-    from coord.certificates.issuer import renew as renewed
-
     folder = CertificateFolder(path)
     now = _now()
     if not folder.key_file(AUTHORITY).exists():
@@ -219,9 +209,6 @@ def show(names: tuple[str, ...], path: Path, form: Format) -> None:
         coord cert show
         coord cert show /etc/coord/tls/n1.crt -w json
     """
-    from coord.certificates.certificate import read_certificate
-    from coord.certificates.folder import CertificateFolder, read_pem
-
     folder = CertificateFolder(path)
     if not names and not path.is_dir():
         raise Misuse(f"{path}: no such folder; `coord cert init` creates one")
@@ -238,7 +225,7 @@ def show(names: tuple[str, ...], path: Path, form: Format) -> None:
     _print(certificates, form)
 
 
-def _print(certificates: "Iterable[tuple[Path, Certificate]]", form: Format) -> None:
+def _print(certificates: Iterable[tuple[Path, Certificate]], form: Format) -> None:
     now = _now()
     columns = ("name", "kind", "hosts", "signed by", "ends", "days left", "file")
     rows = (
@@ -275,11 +262,8 @@ def _print(certificates: "Iterable[tuple[Path, Certificate]]", form: Format) -> 
     )
 
 
-def _due_for_renewal(folder: "CertificateFolder", now: datetime) -> list[str]:
+def _due_for_renewal(folder: CertificateFolder, now: datetime) -> list[str]:
     """Return the names of the authority's own certificates that are due for renewal."""
-    from coord.certificates.certificate import is_signed_by, read_certificate
-    from coord.certificates.folder import AUTHORITY, read_pem
-
     pems = {name: read_pem(folder.certificate_file(name)) for name in folder.names()}
     certificates = {name: read_certificate(pem) for name, pem in pems.items()}
     for name, pem in pems.items():
@@ -300,9 +284,7 @@ def _due_for_renewal(folder: "CertificateFolder", now: datetime) -> list[str]:
     return ending
 
 
-def _authority(folder: "CertificateFolder") -> Any:
-    from coord.certificates.folder import AUTHORITY
-
+def _authority(folder: CertificateFolder) -> Any:
     if not folder.certificate_file(AUTHORITY).exists():
         raise Misuse(f"{folder.path} has no certificate authority; `coord cert init` creates one")
     return folder.read(AUTHORITY)
@@ -310,8 +292,6 @@ def _authority(folder: "CertificateFolder") -> Any:
 
 def _plain(hosts: Iterable[str]) -> list[str]:
     """Return the hosts without schemes and ports; report all invalid ones together."""
-    from coord.certificates.hosts import plain_host
-
     plain = []
     faults = []
     for typed in (part for host in hosts for part in host.split(",") if part.strip()):
@@ -324,14 +304,12 @@ def _plain(hosts: Iterable[str]) -> list[str]:
     return [*plain, *LOOPBACK]
 
 
-def _file_of(name: str, folder: "CertificateFolder") -> Path:
+def _file_of(name: str, folder: CertificateFolder) -> Path:
     inside = folder.certificate_file(name)
     return inside if inside.exists() or not Path(name).exists() else Path(name)
 
 
-def _print_created(folder: "CertificateFolder", name: str) -> None:
-    from coord.certificates.certificate import read_certificate
-
+def _print_created(folder: CertificateFolder, name: str) -> None:
     file = folder.certificate_file(name)
     certificate = read_certificate(file.read_bytes())
     hosts = f" for {', '.join(certificate.hosts)}" if certificate.hosts else ""

@@ -18,6 +18,8 @@ from coord.doctor.renewal_findings import CERTIFICATE_WARNING_MS
 from coord.errors import Misuse
 from coord.protocol.frames import PAGE_NOTICE_MS
 from coord.protocol.member_warnings import EXPOSED_PAGE
+lazy from coord.certificates.certificate import Kind, is_signed_by, read_certificate
+lazy from coord.certificates.folder import read_pem
 
 
 @contextlib.asynccontextmanager
@@ -57,9 +59,6 @@ async def report_certificate(
 async def _repeat_notices(
     client: aio.Client, server_name: str, file: Path, exposed_server: str
 ) -> None:
-    from coord.certificates.certificate import read_certificate  # a slow import
-    from coord.certificates.folder import read_pem
-
     expiry_unix_ms = 0
     while True:
         # If the file has become unusable, the server keeps the previous certificate.
@@ -76,9 +75,6 @@ def hosts_of(cert_file: str | None) -> tuple[str, ...]:
     """Return the hosts for which a certificate is valid; none without one."""
     if not cert_file:
         return ()
-    from coord.certificates.certificate import read_certificate  # a slow import
-    from coord.certificates.folder import read_pem
-
     return read_certificate(read_pem(Path(cert_file))).hosts
 
 
@@ -87,9 +83,6 @@ def is_a_members(cert_file: Path, cacert: str) -> bool:
 
     The key usages alone do not show that, because public certificates can have the same ones.
     """
-    from coord.certificates.certificate import Kind, is_signed_by, read_certificate  # a slow import
-    from coord.certificates.folder import read_pem
-
     pem = read_pem(cert_file)
     authorities = cacert.encode() if cacert.startswith("-----BEGIN ") else read_pem(Path(cacert))
     return is_signed_by(pem, authorities) and read_certificate(pem).kind is Kind.MEMBER

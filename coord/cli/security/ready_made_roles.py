@@ -11,6 +11,8 @@ from msgspec.structs import replace as with_fields
 import coord
 from coord.auth.records import Permission, RoleRecipe
 from coord.version import VERSION
+lazy from coord.workers.jobs.fleet.space_rules import queue_rules_prefix
+lazy from coord.workers.jobs.keys import Places
 
 GROUP = "coord.roles"
 
@@ -60,10 +62,6 @@ def bind_queues(
     def rule_keys(recipe: RoleRecipe | None) -> set[bytes]:
         if recipe is None or recipe.kind != "enqueuer" or not recipe.queues:
             return set()
-        # Imported here, because most commands for roles need nothing of the job framework.
-        from coord.workers.jobs.fleet.space_rules import queue_rules_prefix
-        from coord.workers.jobs.keys import Places
-
         prefix = queue_rules_prefix(Places(recipe.space), name)
         return {prefix + queue.encode() for queue in recipe.queues}
 

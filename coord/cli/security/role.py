@@ -2,7 +2,7 @@
 
 import difflib
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -25,9 +25,8 @@ from coord.cli.security.near_names import near_names
 from coord.cli.security.ready_made_roles import add_ready_made, bind_queues, kinds
 from coord.client import ops
 from coord.client.auth import RoleInfo
-
-if TYPE_CHECKING:
-    from coord.workers.roles.renewal import Renewal
+lazy from coord.workers.roles import renewal as role_renewal
+lazy from coord.workers.roles.renewal import Renewal
 
 SPACE_DEFAULT = b"coord/"
 
@@ -157,10 +156,6 @@ def renew(
         coord role renew
         coord role renew mailer --like enqueuer --queue mail
     """
-    from coord.workers.roles import (
-        renewal as role_renewal,  # the other commands need nothing of the job framework
-    )
-
     recipe = _recipe(**options)
     if recipe is not None and not names:
         raise click.UsageError("with --like, name the roles to renew: role renew NAME --like KIND")
@@ -346,11 +341,11 @@ def _stored_recipe(client: coord.Client, name: str) -> RoleRecipe | None:
     return next((info.recipe for info in client.auth.roles() if info.name == name), None)
 
 
-def _print_renewals(renewals: Sequence["Renewal"], form: Format, *, dry_run: bool) -> None:
-    def recipe(renewal: "Renewal") -> str:
+def _print_renewals(renewals: Sequence[Renewal], form: Format, *, dry_run: bool) -> None:
+    def recipe(renewal: Renewal) -> str:
         return renewal.after.recipe.options if renewal.after.recipe else ""
 
-    def changes(renewal: "Renewal") -> dict[str, Sequence[Permission]]:
+    def changes(renewal: Renewal) -> dict[str, Sequence[Permission]]:
         return {"added": renewal.added, "removed": renewal.removed, "withheld": renewal.withheld}
 
     roles = [

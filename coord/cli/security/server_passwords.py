@@ -26,6 +26,8 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 import attrs
+lazy from cryptography.exceptions import InvalidTag
+lazy from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 import coord
 from coord.cli.security.auth_set_up import logs_in
@@ -157,9 +159,6 @@ class ServerPasswords:
 
     def candidates(self, user: str, stored: Mapping[bytes, bytes]) -> Iterator[str]:
         """Yield a user's current and pending passwords from `stored`, if they can be decrypted."""
-        from cryptography.exceptions import InvalidTag  # slow to import
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
         for place in (NOW, _NEXT):
             if sealed := stored.get(place + user.encode()):
                 nonce = sealed[:_NONCE_BYTES]
@@ -183,8 +182,6 @@ class ServerPasswords:
             os.close(folder)
 
     def _sealed(self, user: str, password: str) -> bytes:
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # slow to import
-
         nonce = secrets.token_bytes(_NONCE_BYTES)
         cipher = AESGCM(self._derived("seal"))
         return nonce + cipher.encrypt(nonce, password.encode(), user.encode())

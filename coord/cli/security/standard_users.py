@@ -14,6 +14,7 @@ from coord.cli.security.ready_made_roles import add_ready_made, kinds, permissio
 from coord.client.auth import permission
 from coord.recipes.builds.status import LISTED
 from coord.server_setup.layout import ALERTS, PROGRAMS_ROLE, USERS
+lazy from coord.workers.roles.renewal import renewal
 
 WORKER = "worker"
 _PROGRAM_PREFIXES = (b"celery/", b"celery.", LISTED)
@@ -61,8 +62,6 @@ def find_restricted_roles(root: coord.Client, user: str, space: bytes) -> list[s
 
 def find_worker_restriction(root: coord.Client, space: bytes) -> str:
     """Return why the user `worker` must not gain its standard roles, or "" if it may."""
-    from coord.workers.roles.renewal import renewal  # slow to import
-
     granted = root.auth.user(WORKER).roles
     if WORKER not in granted:
         return f"it does not have the role {WORKER}"

@@ -16,13 +16,12 @@ from coord.server_setup import writer
 from coord.server_setup.layout import ALERTS, ALERTS_ACCOUNT, Machine
 from coord.server_setup.plan import ALERTS_UNIT, Entry, Server, alerts_environment, receivers_line
 from coord.server_setup.services import systemctl
+lazy from coord.workers.alerts.receivers.urls import create_receiver
 
 
 def check_receivers(urls: tuple[str, ...]) -> None:
     """Raise Misuse for a URL that `coord alerts` would reject."""
     if urls:
-        from coord.workers.alerts.receivers.urls import create_receiver  # slow to import
-
         for url in urls:
             create_receiver(url)
 

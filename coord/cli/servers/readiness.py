@@ -16,6 +16,10 @@ from coord.server_setup.layout import Machine
 from coord.server_setup.plan import BACKUP_UNIT, WORKER_UNIT, Server
 from coord.server_setup.services import last_log, state_of, systemctl
 from coord.transport.addresses import secured
+lazy from coord.backup.cluster_record import declare, wait_until_saved
+lazy from coord.workers.jobs.fleet.holds import read_holds
+lazy from coord.workers.jobs.keys import Places
+lazy from coord.workers.worker_registry import read_live_workers
 
 _MEMBER_MS = 60_000
 _BACKUP_MS = 90_000
@@ -87,8 +91,6 @@ def _list_address(client: coord.Client, wanted: Server) -> None:
 
 
 def _wait_for_backup(machine: Machine, client: coord.Client, member: str) -> None:
-    from coord.backup.cluster_record import declare, wait_until_saved  # slow to import
-
     if place := machine.backup_place:
         declare(client, place, member=member)
         # A follower reports nothing until it has saved a whole snapshot, unless it fails.
@@ -100,10 +102,6 @@ def _wait_for_backup(machine: Machine, client: coord.Client, member: str) -> Non
 
 
 async def _wait_for_worker(root: str, space: str) -> None:
-    from coord.workers.jobs.fleet.holds import read_holds
-    from coord.workers.jobs.keys import Places  # slow to import
-    from coord.workers.worker_registry import read_live_workers
-
     places = Places(os.fsencode(space))
     try:
         async with (

@@ -47,6 +47,8 @@ from coord.server_setup.plan import (
     plan,
 )
 from coord.server_setup.services import follow_address, systemctl
+lazy from coord.backup.archive import Archive
+lazy from coord.cli.backups import snapshot
 
 _LOGIN_MS = 60_000
 
@@ -183,8 +185,6 @@ def _refuse_foreign_address(machine: Machine, wanted: Server, before: str) -> No
 def refuse_unusable_backup(wanted: Server) -> None:
     """Refuse a bucket whose package is not installed."""
     if "://" in wanted.backup:
-        from coord.backup.archive import Archive  # slow to import
-
         Archive(wanted.backup)
 
 
@@ -314,8 +314,6 @@ def _create_data(
         shutil.rmtree(left)
     add_users(machine, wanted.name, wanted.peer, folder, wanted.space)
     if source is not None:
-        from coord.cli.backups import snapshot  # slow to import
-
         # The log-ins go into the snapshot itself. Were they only in the log after it, a member that
         # starts or joins would hold the data without them for a moment.
         users = folder

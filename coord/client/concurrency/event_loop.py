@@ -19,7 +19,7 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
     """Return a new event loop."""
     open_standard_files()
     try:
-        import uvloop
+        import uvloop  # noqa: PLC0415
     except ImportError:  # not available for this system or interpreter
         # The default loop of Windows cannot wait for the sockets of a client.
         return asyncio.SelectorEventLoop() if sys.platform == "win32" else asyncio.new_event_loop()

@@ -159,7 +159,7 @@ class GreenletExecutor(ThreadPoolExecutor):
         super().__init__(1)
         self._hub_loop = _hub_loop()
 
-    def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> "Future[Any]":
+    def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         """Call `function` on a greenlet, after the event loop has received the future."""
         future: Future[Any] = Future()
 

@@ -7,11 +7,9 @@ import asyncio
 from _thread import RLock
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.process import forks as process
-
-R = TypeVar("R")
 
 
 class LoopCaller:
@@ -39,7 +37,7 @@ class LoopCaller:
             self._loop.call_soon_threadsafe(callback, *args)
             return True
 
-    def submit(self, work: Coroutine[Any, Any, R]) -> "Future[R] | None":
+    def submit[R](self, work: Coroutine[Any, Any, R]) -> Future[R] | None:
         """Start a coroutine on the loop; close it and return None instead if this is not open.
 
         Cancelling the future wakes the loop, too, so pass that to `call_soon`.

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from coord.client.concurrency.event_loop import new_event_loop
 from coord.client.concurrency.greenlets import (
@@ -18,7 +18,6 @@ from coord.client.concurrency.loop_caller import LoopCaller
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.process import forks as process
 
-R = TypeVar("R")
 _END_S = 1.0  # time for cancelled tasks to end
 _LOOP_STOPPED_S = 1.0
 _LOOP_STOPPED = (
@@ -29,7 +28,7 @@ _LOOP_STOPPED = (
 log = logging.getLogger("coord")
 
 
-class _PortalTask(Generic[R]):
+class _PortalTask[R]:
     """A coroutine that runs in the portal.
 
     Like asyncio.run_coroutine_threadsafe at a third of the cost: it uses one lock instead of two
@@ -85,7 +84,7 @@ class _PortalTask(Generic[R]):
 class Portal:
     """A thread with an event loop that runs coroutines for other threads."""
 
-    def __init__(self, find_current: "Callable[[], Portal] | None" = None) -> None:
+    def __init__(self, find_current: Callable[[], Portal] | None = None) -> None:
         refuse_eventlet()
         self.find_current = find_current or (lambda: self)
         """Returns the portal that stands for this one in this process, which may be a fork."""
@@ -131,7 +130,7 @@ class Portal:
         """Whether this process may still use it."""
         return self._caller.is_open
 
-    def run(self, work: Coroutine[Any, Any, R]) -> R:
+    def run[R](self, work: Coroutine[Any, Any, R]) -> R:
         """Run `work` on the loop and wait for it; an interrupt cancels it."""
         if not self.alive:
             work.close()

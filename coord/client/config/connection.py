@@ -20,6 +20,7 @@ from coord.client.config.settings import (
     endpoints_from,
     names_cluster,
 )
+lazy from coord.client.config.url import read_connection
 
 
 def unpack_connection[E: str | Iterable[str] | None](
@@ -32,8 +33,6 @@ def unpack_connection[E: str | Iterable[str] | None](
     """
     if not (value := connection_value(endpoints, environment)):
         return endpoints, access
-    from coord.client.config.url import read_connection  # few clients need it
-
     url = read_connection(value)
     return ",".join(url.addresses), complete_access(access, url.access)
 
@@ -47,10 +46,10 @@ class _Login(NamedTuple):
     password_file: str | os.PathLike[str] | None = None
 
     @classmethod
-    def of(cls, access: Mapping[str, Any]) -> "_Login":
+    def of(cls, access: Mapping[str, Any]) -> _Login:
         return cls(*map(access.get, cls._fields))
 
-    def or_else(self, fallback: "_Login", *, fits_any_user: bool = False) -> "_Login":
+    def or_else(self, fallback: _Login, *, fits_any_user: bool = False) -> _Login:
         """Fill in the identity and the password from a source of lower precedence.
 
         Its password is used only for its own user, unless it `fits_any_user`.
@@ -117,7 +116,7 @@ class Connection(msgspec.Struct, frozen=True, array_like=True):
             verify=tls.verifies,
         )
 
-    def or_else(self, other: "Connection") -> "Connection":
+    def or_else(self, other: Connection) -> Connection:
         """Return this connection, with the values of another for what is not set."""
         login = self._login.or_else(other._login, fits_any_user=not other.user)
         return Connection(

@@ -5,7 +5,7 @@ machine can read.
 """
 
 from collections.abc import Mapping, MutableMapping
-from typing import TYPE_CHECKING, TypedDict
+from typing import TypedDict
 
 import attrs
 
@@ -13,9 +13,8 @@ from coord.auth.names import normal_name
 from coord.errors import Misuse
 from coord.process.text_files import lasting_path, read_text_file
 from coord.transport.settings import TlsFiles
-
-if TYPE_CHECKING:
-    from coord.auth.tokens import Token
+lazy from coord.auth.tokens import Token, parse
+lazy from coord.client.config.url import is_url, parse_url
 
 USER = "COORD_USER"
 PASSWORD = "COORD_PASSWORD"
@@ -71,7 +70,7 @@ class Credentials:
 
     user: str = ""
     password: str = attrs.field(default="", repr=False)
-    token: "Token | None" = None
+    token: "Token | None" = None  # noqa: UP037  # stays lazy
     """Logs the user in instead of a password."""
     password_file: str = ""
     """Where the password came from, if it can be read again."""
@@ -82,7 +81,7 @@ class Credentials:
         name, colon, _ = self.user.partition(":")
         return repr(f"{name}:***" if colon else name)
 
-    def refreshed(self) -> "Credentials":
+    def refreshed(self) -> Credentials:
         """Return them with the password that is in the file now."""
         if not self.password_file:
             return self
@@ -114,8 +113,6 @@ def credentials_from(access: Access, environment: Mapping[str, str]) -> Credenti
     if text is None and user is None:
         text = environment.get(TOKEN) or None
     if text is not None:
-        from coord.auth.tokens import parse  # slow to import, and few clients have a token
-
         token = parse(text)
         return Credentials(token.user, token=token)
     user = environment.get(USER, "") if user is None else user
@@ -170,11 +167,8 @@ def read_password(path: str) -> str:
         Misuse: the file cannot be read, or its first line is empty.
     """
     password = read_text_file(path, _PASSWORD_BYTES_MAX, is_secret=True).partition("\n")[0]
-    if "://" in password:
-        from coord.client.config.url import is_url, parse_url  # few clients need it
-
-        if is_url(password):
-            password = parse_url(password).access.get("password", "")
+    if "://" in password and is_url(password):
+        password = parse_url(password).access.get("password", "")
     if not password:
         raise Misuse(f"{path}: no password on its first line")
     return password

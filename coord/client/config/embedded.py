@@ -18,6 +18,8 @@ import time
 import warnings
 from collections.abc import Mapping
 from pathlib import Path
+lazy import fcntl  # not on Windows, whose clients import this module
+lazy import tempfile
 
 import attrs
 
@@ -89,8 +91,6 @@ def place_of(environment: Mapping[str, str]) -> EmbeddedPlace:
     is_chosen = bool(environment.get("COORD_HOME")) or environment.get(NO_CREATE_VARIABLE) == "0"
     if len(os.fsencode(home / "client")) <= SOCKET_PATH_BYTES_MAX:
         return EmbeddedPlace(home, home, is_chosen)
-    import tempfile  # slow to import, and rarely needed
-
     digest = hashlib.blake2b(os.fsencode(home), digest_size=8).hexdigest()
     sockets = Path(tempfile.gettempdir(), f"coord-{os.getuid()}-{digest}")
     return EmbeddedPlace(home, sockets, is_chosen)
@@ -169,8 +169,6 @@ def _link_sockets(place: EmbeddedPlace, is_gone: bool) -> None:
 
 def _take(lock: int) -> bool:
     """Take the lock unless a running process holds it; wait for a process that is being killed."""
-    import fcntl  # not on Windows, whose clients import this module
-
     give_up_s = time.monotonic() + START_MS_MAX / 1000.0
     while True:
         try:
@@ -268,7 +266,7 @@ def _module_folders() -> list[str]:
     return list(dict.fromkeys((*folders, source)))
 
 
-def _wait(place: EmbeddedPlace, node: "subprocess.Popen[bytes]") -> None:
+def _wait(place: EmbeddedPlace, node: subprocess.Popen[bytes]) -> None:
     """Wait until the node serves, checking at increasing intervals whether it listens."""
     give_up_s = time.monotonic() + START_MS_MAX / 1000.0
     pause_ms = 2.0

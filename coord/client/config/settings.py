@@ -5,6 +5,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Literal
+lazy import pwd  # not on every system
 
 import attrs
 
@@ -13,6 +14,7 @@ from coord.client.clock import boot_s
 from coord.client.config.credentials import Credentials
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol import limits
+lazy from coord.client.config.url import read_connection
 
 ReadFrom = Literal["any", "leader"]
 """Which node answers reads: always the same one while it works, or the leader."""
@@ -138,8 +140,6 @@ def endpoints_from(
             and COORD_ENDPOINTS is "required".
     """
     if value := connection_value(given, environment):
-        from coord.client.config.url import read_connection  # few clients need it
-
         return read_connection(value).addresses
     if given is None:
         named = environment.get(ENDPOINTS_VARIABLE, "")
@@ -156,7 +156,7 @@ def endpoints_from(
     if not all(isinstance(part, str) for part in parts):
         shown = "a value that may contain a password" if "@" in repr(given) else repr(given)
         raise Misuse(f"addresses must be str, got {shown:.200}")
-    addresses = [address for part in parts for address in _addresses(part.strip())]
+    addresses = [*_addresses(part.strip()) for part in parts]
     if any("@" in address and not address.startswith("ipc://") for address in addresses):
         detail = "an address must not contain a user and password; use user= and password="
         raise Misuse(f"{detail}, or a URL that begins with coords://")
@@ -227,8 +227,6 @@ def _user_home(environment: Mapping[str, str]) -> Path:
     if os.path.isabs(home):
         return Path(home)
     try:
-        import pwd  # not on every system
-
         return Path(pwd.getpwuid(os.getuid()).pw_dir)
     except (ImportError, KeyError) as error:
         raise Misuse(

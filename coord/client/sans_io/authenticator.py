@@ -56,7 +56,7 @@ class Authenticator:
         self._cluster_time_ms = -1
         self._cluster_time_at_ms = 0.0
 
-    def inherit(self, other: "Authenticator") -> None:
+    def inherit(self, other: Authenticator) -> None:
         """Reuse the hashes that another client with the same credentials has computed."""
         self._hashes = {salt: salted for salt, salted in other._hashes.copy().items() if salted}
 

@@ -67,7 +67,7 @@ class ClientCore:
 
     # --- requests ---
 
-    def inherit(self, other: "ClientCore") -> None:
+    def inherit(self, other: ClientCore) -> None:
         """Before the start: use only the cluster of another core, and its hashed password."""
         self.routes.settle_on(other.routes.cluster)
         self.authenticator.inherit(other.authenticator)

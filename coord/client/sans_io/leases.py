@@ -30,7 +30,7 @@ class KeptLease:
     ends_ms: float
     due_ms: float
     lose: Callable[[], None]
-    under_way: "Renewal | None" = None  # the newest renewal, until one is answered
+    under_way: Renewal | None = None  # the newest renewal, until one is answered
     is_over: bool = False  # the holder was told, and a late answer does not change it
     blocked_ms_max: float = 0.0  # how long the watchdog renews it for a blocked event loop
     backup_ends_ms: float = 0.0  # like `ends_ms`, from the renewals of the watchdog
@@ -52,7 +52,7 @@ class Renewal:
 
     __slots__ = ("_keeper", "_kept", "sent_ms")
 
-    def __init__(self, keeper: "LeaseKeeper", kept: KeptLease, sent_ms: float) -> None:
+    def __init__(self, keeper: LeaseKeeper, kept: KeptLease, sent_ms: float) -> None:
         self._keeper = keeper
         self._kept = kept
         self.sent_ms = sent_ms

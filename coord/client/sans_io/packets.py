@@ -148,7 +148,7 @@ class WritePacket(Packet):
         self.use_reserve = False
         self.encoded = b""
 
-    def subset(self, places: list[int]) -> "list[WritePacket]":
+    def subset(self, places: list[int]) -> list[WritePacket]:
         """Return packets with only the requests at these positions, under their old numbers."""
         runs: list[list[int]] = []
         for place in places:
@@ -158,7 +158,7 @@ class WritePacket(Packet):
                 runs.append([place])
         return [self._cut(run) for run in runs]
 
-    def _cut(self, run: list[int]) -> "WritePacket":
+    def _cut(self, run: list[int]) -> WritePacket:
         part = WritePacket(
             self.writer,
             self.first_seq + run[0],

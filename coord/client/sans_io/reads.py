@@ -121,11 +121,7 @@ class ReadLane:
             return [packet]
         middle = (part.start + part.stop) // 2
         halves = (slice(part.start, middle), slice(middle, part.stop))
-        return [
-            packet
-            for half in halves
-            for packet in self._packets_of(serializable, pinned, column, half)
-        ]
+        return [*self._packets_of(serializable, pinned, column, half) for half in halves]
 
     def _send(self, packet: ReadPacket, now_ms: float) -> None:
         address = packet.pinned

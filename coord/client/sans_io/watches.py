@@ -78,7 +78,7 @@ class Receipt:
 class BatchReceipt:
     """The part that one batch has in the backlog of its watch."""
 
-    watch: "HeldWatch"
+    watch: HeldWatch
     arrival: Receipt
 
 

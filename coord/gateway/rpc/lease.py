@@ -1,7 +1,5 @@
 """The service Lease, with times in seconds."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

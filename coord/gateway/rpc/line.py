@@ -4,8 +4,6 @@ Keys, values and transactions are those of etcd's own client, so clients with an
 services wait in the same line.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

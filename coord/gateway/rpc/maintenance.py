@@ -1,7 +1,5 @@
 """The service Maintenance: state, contents and leadership of a member."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import itertools

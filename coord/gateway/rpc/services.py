@@ -1,7 +1,5 @@
 """The methods of all services, for gRPC and JSON requests."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Any

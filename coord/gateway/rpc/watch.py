@@ -9,8 +9,6 @@
   `Unavailable`. Go's client then gets a new token and resumes its watches.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

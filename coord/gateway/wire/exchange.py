@@ -1,7 +1,5 @@
 """A request over HTTP and its answer, the same for every version of HTTP."""
 
-from __future__ import annotations
-
 import codecs
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Requests over HTTP/1."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from http import HTTPStatus

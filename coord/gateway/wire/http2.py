@@ -5,8 +5,6 @@ because the port is shared with HTTP/1: library servers do not accept connection
 opened.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import struct

@@ -1,7 +1,5 @@
 """Requests over HTTP/2 that are not gRPC's."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any

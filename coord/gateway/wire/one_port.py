@@ -1,7 +1,5 @@
 """Serves gRPC and JSON over HTTP on one port, as etcd does, distinguished by the first bytes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import cast

@@ -4,8 +4,6 @@ Browsers cannot read a response while they still send the request, nor send head
 WebSocket. So a token may come as a subprotocol: `new WebSocket(url, ["Bearer", token])`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 

@@ -42,7 +42,7 @@ class _Hash:
     """Requests with equal subjects share a hash."""
     parts: Iterator[bytes]
     extent: Extent
-    state: "blake2b" = attrs.field(factory=lambda: blake2b(digest_size=32))
+    state: blake2b = attrs.field(factory=lambda: blake2b(digest_size=32))
 
 
 @attrs.frozen

@@ -1,7 +1,6 @@
 """Serves reads, with one leadership confirmation for all reads of a loop iteration."""
 
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 
 import attrs
 from msgspec.structs import replace
@@ -219,7 +218,7 @@ class ReadServer:
         *,
         hashed: tuple[HashOp, Reply] | None = None,
         changed: Reply | None = None,
-        read_before: Mapping[int, Reply] = MappingProxyType({}),
+        read_before: Mapping[int, Reply] = frozendict(),
     ) -> list[Reply]:
         """Answer in order until the message is full; the client repeats the rest.
 

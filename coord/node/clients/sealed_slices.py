@@ -8,6 +8,8 @@ position and a separate time limit, so that no user can keep another from findin
 import math
 
 from msgspec.structs import replace
+lazy from cryptography.exceptions import InvalidTag
+lazy from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
 from coord.auth.scram import sign
 from coord.errors import ErrorCode, error_from
@@ -27,8 +29,6 @@ class SealedSlices:
     """
 
     def __init__(self, secret: bytes, user: str) -> None:
-        from cryptography.hazmat.primitives.ciphers.aead import AESSIV  # slow to import
-
         self.position: bytes | None = None
         self._cipher = AESSIV(sign(secret, b"slice position " + user.encode()))
         self._digest_key = sign(secret, b"slice digest " + user.encode())
@@ -75,8 +75,6 @@ class SealedSlices:
         return prefix + self._cipher.encrypt(padded, [prefix])
 
     def _decrypt(self, position: bytes) -> bytes:
-        from cryptography.exceptions import InvalidTag  # slow to import
-
         try:
             padded = self._cipher.decrypt(position[_NUMBER_BYTES:], [position[:_NUMBER_BYTES]])
         except (InvalidTag, ValueError) as error:

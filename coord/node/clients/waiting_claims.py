@@ -121,7 +121,7 @@ class WaitingClaims:
             return False
         # Plan with the writes that are about to be proposed, so a claim can share their entry.
         frames = zip(batch.encoded[first:], batch.frames[first:], strict=True)
-        ahead = [op for raw, frame in frames if len(raw) < _FORESEEN_BYTES for op in frame.ops]
+        ahead = [*frame.ops for raw, frame in frames if len(raw) < _FORESEEN_BYTES]
         planned = self._waits.plan(store, ahead, self._is_present)
         for writer, txn in planned:
             held = self._held[writer]
@@ -194,7 +194,7 @@ class WaitingClaims:
         if not self._guard.policy.exists or judged in self._permitted:
             return None
         sources = self._waits.sources(frame.sources)
-        for start in (start for rank in sources.ranks for start in rank):
+        for start in (*rank for rank in sources.ranks):
             key = sources.root + start + (sources.source if start.endswith(b"/") else b"")
             _, denied = self._guard.authorize_watch(route, WatchCreate(0, key, prefix_end(key)))
             if denied is not None:

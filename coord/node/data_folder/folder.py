@@ -6,7 +6,6 @@ it exists. coord.node.serve and the simulator perform these steps.
 """
 
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 import attrs
 from msgspec.structs import replace as replace_fields
@@ -21,8 +20,6 @@ from coord.wal.disk import Disk
 from coord.wal.identity import Identity
 from coord.wal.log import LogSettings
 from coord.wal.origin import Origin, write_origin
-
-S = TypeVar("S")
 
 
 class Folder:
@@ -50,7 +47,9 @@ class Folder:
         """Store the cluster of the member, from coord.node.membership.bootstrap."""
         self._save_origin(origin)
 
-    def open(self, open_storage: Callable[[Identity], S], settings: LogSettings | None = None) -> S:
+    def open[S](
+        self, open_storage: Callable[[Identity], S], settings: LogSettings | None = None
+    ) -> S:
         """Open the log; create it at the first start.
 
         Args:

@@ -142,7 +142,7 @@ class _NeedsLostKeys(Exception):
 
 def _apply_beside_losses(store: Store, index: int, batch: Batch, lost: list[LostKeys]) -> None:
     """Apply an entry to a damaged store; raise _NeedsLostKeys if lost keys may affect it."""
-    ops = [op for frame in batch.frames for op in frame.ops]
+    ops = [*frame.ops for frame in batch.frames]
     deadline_ms = store.next_deadline_ms()
     ends_lease = LeaseRevoke in map(type, ops) or (deadline_ms or inf) <= batch.time_ms
     # If all keys of a lease are lost, its end would make no revision here.

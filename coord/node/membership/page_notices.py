@@ -1,16 +1,12 @@
 """What consoles and gateways have told this member about their certificates."""
 
-from typing import Generic, TypeVar
-
 from coord.protocol.frames import PAGE_NOTICE_MS, Hello
 
 _PAGES_MAX = 16
 _FORGET_MS = 3 * PAGE_NOTICE_MS
 
-Notice = TypeVar("Notice")
 
-
-class RecentNotices(Generic[Notice]):
+class RecentNotices[Notice]:
     """The latest notices of one kind. A sender repeats its notice for as long as it is true."""
 
     def __init__(self) -> None:

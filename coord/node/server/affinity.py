@@ -171,7 +171,7 @@ class _Usage:
     idle_ms: dict[int, float]
     """Idle time of each processor."""
 
-    def idle_shares_since(self, before: "_Usage") -> dict[int, float]:
+    def idle_shares_since(self, before: _Usage) -> dict[int, float]:
         """Return the idle share of each processor since `before`."""
         elapsed_ms = max(self.at_ms - before.at_ms, 1.0)
         return {
@@ -179,7 +179,7 @@ class _Usage:
             for cpu, idle in self.idle_ms.items()
         }
 
-    def others_share_since(self, before: "_Usage", cpu: int) -> float:
+    def others_share_since(self, before: _Usage, cpu: int) -> float:
         """Return the share of `cpu` that other processes used, while this one was pinned to it."""
         elapsed_ms = max(self.at_ms - before.at_ms, 1.0)
         own = (self.own_ms - before.own_ms) / elapsed_ms

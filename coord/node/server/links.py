@@ -6,6 +6,7 @@ from functools import lru_cache
 from pathlib import Path
 
 import attrs
+lazy from cryptography import x509
 
 from coord.certificates.port import PortTls
 from coord.config import NodeConfig
@@ -19,6 +20,7 @@ from coord.protocol.limits import (
     REPLY_BYTES_MAX,
 )
 from coord.transport.settings import LinkSettings, TlsFiles
+lazy from coord.certificates.automatic import automatic_files
 
 PEER_LINK = LinkSettings(
     queue_messages=PEER_QUEUE_MESSAGES,
@@ -75,9 +77,6 @@ def links_of(config: NodeConfig) -> Links:
 def _files(config: NodeConfig, tls: PortTls, port: str, *addresses: str) -> TlsFiles | None:
     if not tls.is_automatic:
         return tls.files()
-    # Imported here, because only generated certificates need this library.
-    from coord.certificates.automatic import automatic_files
-
     config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     now = datetime.fromtimestamp(unix_ms() / 1000, UTC)
     folder = config.data_dir / _AUTOMATIC
@@ -93,7 +92,5 @@ def _expiry(path: str) -> float:
 
 @lru_cache(maxsize=8)  # each status asks, and a file of authorities can have hundreds
 def _earliest_end(pem: bytes) -> float:
-    from cryptography import x509  # nodes without TLS do not need this library
-
     chain = x509.load_pem_x509_certificates(pem)
     return min(certificate.not_valid_after_utc for certificate in chain).timestamp()

@@ -8,7 +8,6 @@ import os
 from collections import Counter
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TypeVar
 
 import attrs
 
@@ -29,7 +28,6 @@ from coord.wal.segment import segment_number
 from coord.wal.snapshot_files import is_snapshot_name
 from coord.wal.threaded import ThreadedStorage
 
-V = TypeVar("V", bound=Value)
 GAUGE, COUNTER, HISTOGRAM = Kind
 
 
@@ -49,7 +47,7 @@ class Watched:
         """The parts of its loop."""
         return self.node.parts
 
-    def by_name(self, values: Iterable[tuple[int, V]]) -> dict[str, V]:
+    def by_name[V: Value](self, values: Iterable[tuple[int, V]]) -> dict[str, V]:
         """Return values by member name, or by id if the name is unknown."""
         members = self.parts.directory.members
         names = {node: member.name for node, member in list(members.items())}

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from types import MappingProxyType
 
 from coord.errors import ERROR_TEXT, ErrorCode
 from coord.monitoring.health import Check, check_pages, health_page
@@ -61,7 +60,7 @@ class NodeHttp:
         self._server.close()
 
     def _starting_pages(self) -> dict[str, Page]:
-        def find_fault(_query: Query = MappingProxyType({})) -> str:
+        def find_fault(_query: Query = frozendict()) -> str:
             return f"starting: waiting for {self.waits_for}"
 
         return {
@@ -109,7 +108,7 @@ class _RollingRestart:
 
 
 def health_pages(
-    node: Node, storage: ThreadedStorage, readiness: Mapping[str, Check] = MappingProxyType({})
+    node: Node, storage: ThreadedStorage, readiness: Mapping[str, Check] = frozendict()
 ) -> dict[str, Page]:
     """Return /health, /livez, /readyz and /version, as etcd has them; `readiness` adds checks."""
 

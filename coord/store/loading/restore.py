@@ -156,7 +156,7 @@ class SnapshotLoader:
                 ledger.groups[name] = ledger.add(part)
         elif type(block) is HistoryParts:
             self._segments += block.rows
-            for chunk in (chunk for segment in block.rows for chunk in segment.chunks):
+            for chunk in (*segment.chunks for segment in block.rows):
                 ledger.add(chunk.part)
                 ledger.add_values(chunk.large)
         elif type(block) is HistorySizes:

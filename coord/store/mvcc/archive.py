@@ -73,7 +73,7 @@ def lean(change: Change) -> Change:
 
 def versions_of(changes: Iterable[Change]) -> list[KeyValue | None]:
     """Return the new and the replaced version of each change: the rows of `Chunk.large`."""
-    return [kv for change in changes for kv in (change.kv, change.before)]
+    return [*(change.kv, change.before) for change in changes]
 
 
 def map_versions(
@@ -257,7 +257,7 @@ class Archive:
         """Return the segments with changes of a revision or later ones."""
         return self.segments[bisect_left(self.segments, revision, key=_last) :]
 
-    def compacted(self, revision: int) -> "Archive":
+    def compacted(self, revision: int) -> Archive:
         """Return the archive without the segments before a revision."""
         dropped = self.segments[: bisect_left(self.segments, revision, key=_last)]
         if not dropped:

@@ -278,7 +278,7 @@ class KeyOrders:
             del self._orders[next(iter(self._orders))]
         return order
 
-    def _name(self, op: Range) -> "_Name":
+    def _name(self, op: Range) -> _Name:
         """Return the name of a read's index; pages of one range share theirs."""
         if op.value_prefix:
             for name, order in self._orders.items():

@@ -64,7 +64,7 @@ class Leases:
         """The number of packed keys of each lease that has any."""
 
     @classmethod
-    def restored(cls, states: list[LeaseState]) -> "Leases":
+    def restored(cls, states: list[LeaseState]) -> Leases:
         """Build from snapshot rows in ascending order of id."""
         leases = cls()
         leases.table = {row.lease: Lease(row.ttl_ms, row.deadline_ms) for row in states}

@@ -82,7 +82,7 @@ class _Deletes:
         else:
             self._keys.add(op.key)
 
-    def join(self, other: "_Deletes") -> None:
+    def join(self, other: _Deletes) -> None:
         """Add the keys and ranges of `other`."""
         self._keys |= other._keys
         for low, high in zip(other._lows, other._highs, strict=True):

@@ -71,13 +71,13 @@ class PackedBlock(Summary, frozen=True, array_like=True, gc=False):
     large: Locations = ()
     """The large values of the rows that are not gone. Always empty before format 5."""
 
-    def with_gone(self, gone: int) -> "PackedBlock":
+    def with_gone(self, gone: int) -> PackedBlock:
         """Return the block with more rows marked as gone; `gone` includes the earlier ones."""
         count = self.count + self.gone.bit_count() - gone.bit_count()
         large = without_rows(self.large, gone)
         return msgspec.structs.replace(self, count=count, gone=gone, large=large)
 
-    def in_memory(self) -> "PackedBlock":
+    def in_memory(self) -> PackedBlock:
         """Return the block with its bytes."""
         return msgspec.structs.replace(self, names=bytes_of(self.names), rest=bytes_of(self.rest))
 

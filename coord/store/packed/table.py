@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from math import ceil
 from operator import attrgetter
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -31,7 +30,6 @@ _NAME_BYTES = 70  # overhead of a key in the list of a large removal
 _OVERHEAD_BYTES = 700  # of a block in memory
 _PLACES_BYTES = 200  # in place of a body that is on disk
 
-S = TypeVar("S", bound=Summary)
 
 _first, _last, _count, _key = map(attrgetter, ("first", "last", "count", "key"))
 
@@ -84,24 +82,24 @@ class PackedKeys:
     @classmethod
     def restored(
         cls, blocks: list[PackedBlock], lease_counts: dict[int, int], cache: BlockCache
-    ) -> "PackedKeys":
+    ) -> PackedKeys:
         """Build from blocks in ascending order."""
         return cls.of_pages(pages_of(blocks), lease_counts, cache)
 
     @classmethod
     def of_pages(
         cls, pages: list[Page], lease_counts: dict[int, int], cache: BlockCache
-    ) -> "PackedKeys":
+    ) -> PackedKeys:
         """Build from pages in ascending order."""
         table = cls(cache)
         table.pages = pages
         table.lease_counts = lease_counts
-        blocks = [block for page in pages for block in page.blocks]
+        blocks = [*page.blocks for page in pages]
         table._account(blocks, 1)
         table._dirty = {block.last: None for block in blocks if block.gone}
         return table
 
-    def frozen(self, pages: Iterable[Page] | None = None) -> "PackedKeys":
+    def frozen(self, pages: Iterable[Page] | None = None) -> PackedKeys:
         """Return a copy for reading only, of all pages or of some, without leases and sizes."""
         table = PackedKeys(self.cache)
         table.pages = list(self.pages if pages is None else pages)
@@ -166,7 +164,7 @@ class PackedKeys:
         """Return the number of keys in a range."""
         return self._count_in(self.pages, low, high)
 
-    def _count_in(self, parts: list[S], low: bytes, high: bytes | None) -> int:
+    def _count_in[S: Summary](self, parts: list[S], low: bytes, high: bytes | None) -> int:
         parts = overlapping(parts, low, high)
         count: int = sum(map(_count, parts))
         # Only the first and the last part can reach beyond the range.
@@ -268,7 +266,7 @@ class PackedKeys:
             self._drop(block, places)
         return taken
 
-    def cut(self, low: bytes, high: bytes | None, lease: int) -> tuple[list[bytes], "PackedKeys"]:
+    def cut(self, low: bytes, high: bytes | None, lease: int) -> tuple[list[bytes], PackedKeys]:
         """Remove all keys of a range, or of a lease within it, without looking at their values.
 
         Returns:
@@ -287,7 +285,7 @@ class PackedKeys:
         before.stored_bytes = stored_bytes - self.stored_bytes
         return keys, before
 
-    def undo_cut(self, before: "PackedKeys", low: bytes, high: bytes) -> None:
+    def undo_cut(self, before: PackedKeys, low: bytes, high: bytes) -> None:
         """Put back all keys of a range from the table that `cut` has returned.
 
         Other keys may have been removed since, but no block may have been added or rewritten.
@@ -388,7 +386,7 @@ class PackedKeys:
         if start and _has_room(blocks[start - 1], count if start < stop else 1, block_keys):
             start -= 1
         old = blocks[start:stop]
-        rows = [kv for block in old for kv in self.rows(block, b"", None)]
+        rows = [*self.rows(block, b"", None) for block in old]
         both = merged(rows, added)
         assert len(both) == len(rows) + len(added), "a key is packed only once"
         if stop < len(blocks):  # in equal parts, so that the next key finds room in each

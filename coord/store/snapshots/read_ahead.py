@@ -2,7 +2,6 @@
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -13,10 +12,8 @@ from coord.store.snapshots.blocks import Undo
 Spill = Callable[[bytes], Callable[[], bytes]]
 """Stores bytes outside of memory, and returns a function that reads them back."""
 
-Row = TypeVar("Row", bound=KeyValue | Undo | bytes)
 
-
-class ReadAhead(Generic[Row]):
+class ReadAhead[Row: KeyValue | Undo | bytes]:
     """Yields the same slices as its source, whether or not they were read ahead."""
 
     def __init__(self, source: Iterator[list[Row]], decode: Callable[[bytes], list[Row]]) -> None:
@@ -25,7 +22,7 @@ class ReadAhead(Generic[Row]):
         # For each slice: its encoded rows, and by position those that only refer to their value.
         self._spilled: deque[tuple[Callable[[], bytes], dict[int, Row]]] = deque()
 
-    def __iter__(self) -> "ReadAhead[Row]":
+    def __iter__(self) -> ReadAhead[Row]:
         return self
 
     def __next__(self) -> list[Row]:

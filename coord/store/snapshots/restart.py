@@ -124,7 +124,7 @@ def without_history(pieces: Iterable[bytes], reader: BlockReader) -> Iterator[by
     writer = BlockWriter()
     unused = _FIRST_KEY
     revision = 0
-    for block in (block for piece in pieces for block in reader.feed(piece)):
+    for block in (*reader.feed(piece) for piece in pieces):
         if type(block) is Head and block.revision > 1:
             revision = block.revision
             yield writer.encode(replace(block, compact_revision=revision))
@@ -191,7 +191,7 @@ def restarted(
     reader = BlockReader()
     writer = BlockWriter()
     unused = _FIRST_KEY
-    for block in _with_keys((block for piece in pieces for block in reader.feed(piece)), added):
+    for block in _with_keys((*reader.feed(piece) for piece in pieces), added):
         if type(block) is LeaseRows and ended_leases:
             block = LeaseRows(
                 [

@@ -39,7 +39,7 @@ def drop_damaged(space: Keyspace) -> list[LostKeys]:
     """Remove the keys that cannot be read. The store can then only be saved without history."""
     lost: list[LostKeys] = []
     damaged_blocks: set[bytes] = set()
-    damaged_keys = [key for rows in space.unpacked_slices(b"", None) for key in _damaged_keys(rows)]
+    damaged_keys = [*_damaged_keys(rows) for rows in space.unpacked_slices(b"", None)]
     for block in space.packed.blocks(b"", None):
         if not (_is_readable(block.names) and _is_readable(block.rest)):
             lost.append(LostKeys(block.first, block.last, block.count))

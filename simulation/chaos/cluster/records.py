@@ -47,9 +47,7 @@ def violations(
     broken: list[str] = []
     for writer in writers:
         broken.extend(_of_writer(writer, store))
-    known = {
-        key for writer in writers for key in (*writer.acknowledged, *writer.unknown, *writer.undone)
-    }
+    known = {*(*writer.acknowledged, *writer.unknown, *writer.undone) for writer in writers}
     broken.extend(
         f"{key!r} is there, yet no put of it was ever made" for key in store.keys() - known
     )
@@ -96,7 +94,7 @@ def resume_gaps_ms(kills_s: Sequence[float], writers: Sequence[WriterRecord]) ->
         kills_s: the time of each kill, ascending.
         writers: with the times of their answers on the same clock.
     """
-    answers = sorted(moment for writer in writers for moment in writer.answered_s)
+    answers = sorted(*writer.answered_s for writer in writers)
     gaps = []
     for kill, until in pairwise([*kills_s, float("inf")]):
         moments = [kill, *(moment for moment in answers if kill < moment <= until)]
@@ -107,5 +105,5 @@ def resume_gaps_ms(kills_s: Sequence[float], writers: Sequence[WriterRecord]) ->
 
 def longest_pause_ms(writers: Sequence[WriterRecord]) -> float:
     """Return the longest time in which no writer got an answer."""
-    answers = sorted(moment for writer in writers for moment in writer.answered_s)
+    answers = sorted(*writer.answered_s for writer in writers)
     return max((later - sooner for sooner, later in pairwise(answers)), default=0.0) * 1000

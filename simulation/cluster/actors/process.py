@@ -68,7 +68,7 @@ class Process(LoopProcess):
 
     # --- the client's transport -------------------------------------------------------------
 
-    def dial(self, address: str) -> "_Channel":
+    def dial(self, address: str) -> _Channel:
         """See LoopDialer."""
         self._channels_made += 1
         number = self._channels_made

@@ -61,7 +61,7 @@ def check_history(history: History, replay: Replay) -> None:
 
 def effects_of(call: Call, replay: Replay) -> list[Effect]:
     """Return every execution of a write, under any of its numbers."""
-    return [effect for number in call.numbers for effect in replay.effects.get(number, ())]
+    return [*replay.effects.get(number, ()) for number in call.numbers]
 
 
 def check_write(call: Call, replay: Replay) -> None:

@@ -149,7 +149,7 @@ def check_sessions(
 
 def _at(call: Call, replay: Replay) -> int:
     """Return the store's revision just before a call took effect; 0 if it never did."""
-    effects = [effect for number in call.numbers for effect in replay.effects.get(number, ())]
+    effects = [*replay.effects.get(number, ()) for number in call.numbers]
     return effects[0].revision_before if effects else 0
 
 

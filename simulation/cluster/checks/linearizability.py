@@ -13,15 +13,9 @@ limit.
 import math
 from collections.abc import Hashable, Sequence
 from enum import Enum
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 import attrs
-
-S = TypeVar("S", bound=Hashable)
-C = TypeVar("C")
-A = TypeVar("A")
-C_contra = TypeVar("C_contra", contravariant=True)
-A_contra = TypeVar("A_contra", contravariant=True)
 
 FOREVER = math.inf
 
@@ -38,7 +32,7 @@ Verdict = SearchResult  # its former name
 
 
 @attrs.frozen
-class Operation(Generic[C, A]):
+class Operation[C, A]:
     """One call and its answer. If the `answer` is unknown, it is None, and `returned` is FOREVER.
 
     `called` and `returned` are numbers from one counter.
@@ -50,14 +44,14 @@ class Operation(Generic[C, A]):
     answer: A | None
 
 
-class Model(Protocol[S, C_contra, A_contra]):
+class Model[S: Hashable, C, A](Protocol):
     """A sequential object: the effect of an operation on a state."""
 
     def initial(self) -> S:
         """The state before any operation."""
         ...
 
-    def step(self, state: S, call: C_contra, answer: A_contra | None) -> S | None:
+    def step(self, state: S, call: C, answer: A | None) -> S | None:
         """The state after `call`, or None if `answer` is impossible in this state.
 
         An unknown `answer` (None) is always possible.
@@ -65,7 +59,7 @@ class Model(Protocol[S, C_contra, A_contra]):
         ...
 
 
-class _Search(Generic[S, C, A]):
+class _Search[S: Hashable, C, A]:
     """A search over the history of one key; calls and returns form a linked list."""
 
     def __init__(self, model: Model[S, C, A], history: Sequence[Operation[C, A]]) -> None:

@@ -86,7 +86,7 @@ class LogImage:
         self.base = base
         self._base_hash = base_hash
 
-    def copy(self) -> "LogImage":
+    def copy(self) -> LogImage:
         """Return an independent copy."""
         twin = LogImage(self.base, self._base_hash)
         twin._entries = [*self._entries]

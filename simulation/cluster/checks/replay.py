@@ -74,7 +74,7 @@ class Replay:
         self._writers: dict[int, _Record] = {}
 
     @classmethod
-    def of(cls, log: Iterable[Entry]) -> "Replay":
+    def of(cls, log: Iterable[Entry]) -> Replay:
         """Replay a whole log."""
         replay = cls()
         replay.extend(log)

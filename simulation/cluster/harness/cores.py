@@ -71,7 +71,7 @@ class Machine:
         return b"%20d %20d" % (self.index, self.digest)
 
     @classmethod
-    def from_bytes(cls, data: bytes) -> "Machine":
+    def from_bytes(cls, data: bytes) -> Machine:
         """Read a snapshot."""
         index, digest = data.split()
         return cls(int(index), int(digest))

@@ -4,15 +4,13 @@ For tests of the cost of a recipe: for example, that a release makes the same nu
 with a thousand waiters as with one.
 """
 
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.client import ops
 from coord.client.ops import Text
 from coord.client.watch import WatchBatch
 from coord.protocol.requests import ReadOp, WriteOp
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch
-
-R = TypeVar("R")
 
 
 class CountingClient(LocalClient):
@@ -41,11 +39,11 @@ class CountingClient(LocalClient):
         subfolder = ops.text_bytes(options.get("subfolder", b""))
         return _CountedWatch(self, start, end, first, no_delete, subfolder)
 
-    def _write(self, op: WriteOp, kind: type[R]) -> R:
+    def _write[R](self, op: WriteOp, kind: type[R]) -> R:
         self.requests += 1
         return super()._write(op, kind)
 
-    def _read(self, op: ReadOp, kind: type[R]) -> R:
+    def _read[R](self, op: ReadOp, kind: type[R]) -> R:
         self.requests += 1
         return super()._read(op, kind)
 

@@ -42,7 +42,7 @@ class Feed:
         self.time_ms = time_ms
         return self.entry()
 
-    def restored(self) -> "Feed":
+    def restored(self) -> Feed:
         """Return a feed for a store loaded from a snapshot of this one."""
         return Feed(load(b"".join(self.store.snapshot())), self.budget)
 

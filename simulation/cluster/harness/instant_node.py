@@ -61,7 +61,7 @@ class InstantNode:
         self.channels: list[InstantChannel] = []
         self.frames_taken = 0
 
-    def take(self, channel: "InstantChannel", frame: ClientFrame) -> None:
+    def take(self, channel: InstantChannel, frame: ClientFrame) -> None:
         """Process one frame from a client immediately."""
         self.frames_taken += 1
         match frame:
@@ -95,10 +95,10 @@ class InstantNode:
             self._send_watch_events(channel)
         return replies
 
-    def _write(self, channel: "InstantChannel", frame: WriteFrame) -> None:
+    def _write(self, channel: InstantChannel, frame: WriteFrame) -> None:
         channel.say(WriteReply(frame.writer, frame.first_seq, NODE, self.apply(frame)))
 
-    def _send_watch_events(self, channel: "InstantChannel") -> None:
+    def _send_watch_events(self, channel: InstantChannel) -> None:
         for watch in list(channel.watches.values()):
             first = watch.next_revision
             last = self.store.revision
@@ -113,9 +113,7 @@ class InstantNode:
                 )
                 continue
             watch.next_revision = last + 1
-            matching_events = [
-                event for events in revisions for event in select(watch.spec, events)
-            ]
+            matching_events = [*select(watch.spec, events) for events in revisions]
             if matching_events:
                 channel.say(WatchEvents((watch.number,), last, False, tuple(matching_events)))
 

@@ -90,7 +90,7 @@ class DumbLog:
         entries = tuple(self.entries[index] for index in sorted(self.entries))
         return (self.hard_state.term, self.hard_state.vote), self.snapshot, entries
 
-    def copy(self) -> "DumbLog":
+    def copy(self) -> DumbLog:
         """Return an independent copy."""
         return DumbLog(dict(self.entries), self.hard_state, self.snapshot)
 

@@ -54,7 +54,7 @@ class FaultProfile:
     change: float
 
     @classmethod
-    def drawn(cls, luck: random.Random) -> "FaultProfile":
+    def drawn(cls, luck: random.Random) -> FaultProfile:
         """Draw the cluster size and the fault rates of one run."""
         return cls(
             size=luck.choice([1, 2, 3, 3, 3, 4, 5]),

@@ -88,7 +88,7 @@ def _resize(data: bytearray, size_bytes: int) -> None:
 class SimulatedFile:
     """An open file of a SimulatedDisk."""
 
-    def __init__(self, disk: "SimulatedDisk", content: _Content, name: str) -> None:
+    def __init__(self, disk: SimulatedDisk, content: _Content, name: str) -> None:
         self._disk = disk
         self._content = content
         self._name = name

@@ -7,7 +7,7 @@ starts depends on its kind: see `member_host` and `raft_world`.
 
 from collections.abc import Callable, Mapping
 from random import Random
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 import attrs
 
@@ -97,11 +97,7 @@ class Ports:
     report: Callable[[str, Mapping[str, object]], None]
 
 
-P = TypeVar("P", bound=Process)
-M = TypeVar("M", bound=Machine)
-
-
-class Host(Generic[P, M]):
+class Host[P: Process, M: Machine]:
     """A machine in the simulated world."""
 
     def __init__(

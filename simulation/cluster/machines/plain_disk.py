@@ -75,7 +75,7 @@ class PlainMachine:
         self._durable = _Durable()
         self._storage: PlainStorage | None = None
 
-    def open(self, wake: Callable[[], None]) -> "PlainStorage":
+    def open(self, wake: Callable[[], None]) -> PlainStorage:
         """Recover; see Machine."""
         self._storage = PlainStorage(self, wake)
         return self._storage
@@ -118,13 +118,13 @@ class PlainMachine:
         else:
             self._durable.save(asked)
 
-    def sync_later(self, storage: "PlainStorage") -> None:
+    def sync_later(self, storage: PlainStorage) -> None:
         """Make the pending requests durable after the time of a sync."""
         delay_ms = self._sync_min_ms + self._rng.expovariate(1 / self._sync_mean_ms)
         count = len(storage.pending)
         self._schedule.after(delay_ms + self._slow_ms, lambda: self._synced(storage, count))
 
-    def _synced(self, storage: "PlainStorage", count: int) -> None:
+    def _synced(self, storage: PlainStorage, count: int) -> None:
         if storage is not self._storage:
             return
         done = storage.pending[:count]

@@ -26,7 +26,7 @@ class Node:
     kind: str
     number: int
     signal: str = ""
-    blocks: list[list["Node"]] = Factory(list)
+    blocks: list[list[Node]] = Factory(list)
 
 
 @frozen

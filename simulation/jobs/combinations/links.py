@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import partial
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from attrs import frozen
 
@@ -50,7 +50,6 @@ DELAY_MS_MAX = 3.0  # of a message on a healthy link
 _TIMEOUT_MS_MAX = 200.0  # until a client gives up on an answer
 _RENEWALS = 3  # per time to live
 _LOSES_REQUEST = 0.4  # the share of losses; the others are of answers
-R = TypeVar("R")
 
 
 class TimedCluster(LocalCluster):
@@ -277,14 +276,14 @@ class LinkedClient:
         sent_ms = max(self._schedule.now_ms, self.stalled_until_ms)
         return max(after_ms, sent_ms + self._rng.random() * DELAY_MS_MAX)
 
-    async def _write(self, op: WriteOp, kind: type[R]) -> R:
+    async def _write[R](self, op: WriteOp, kind: type[R]) -> R:
         writing = partial(self._cluster.write_for, self._process.name, op)
         return await self._ask(writing, kind, _maybe_done)
 
-    async def _read(self, op: ReadOp, kind: type[R]) -> R:
+    async def _read[R](self, op: ReadOp, kind: type[R]) -> R:
         return await self._ask(partial(self._cluster.store.read, op), kind, _unavailable)
 
-    async def _ask(
+    async def _ask[R](
         self, carry_out: Callable[[], Reply], kind: type[R], error: Callable[[], CoordError]
     ) -> R:
         if self._process.ended:

@@ -227,7 +227,7 @@ def _predict(
     for stage in pipeline.stages:
         if stage.name in skipped or stage.name == "tidy":
             continue
-        given = sorted(result for source in stage.input_stages for result in results[source])
+        given = sorted(*results[source] for source in stage.input_stages)
         input_files = sorted(file for file in files if file.partition(".")[0] in stage.awaits)
         for call in stage.calls:
             label = str(call.args["label"])

@@ -279,7 +279,7 @@ class _Story:
 
     def _stuck(self) -> tuple[str, ...]:
         """Return the runs that are not done. After the last night, only a repair can help them."""
-        runs = (interval for name in ("bill", "report") for interval in self._days(name))
+        runs = (*self._days(name) for name in ("bill", "report"))
         return tuple(
             f"pipeline {interval.id}"
             for interval in runs

@@ -158,7 +158,7 @@ class User:
         return [
             self._repair,
             *changes,
-            *(act for feature in features for act in acts.get(feature, ())),
+            *(*acts.get(feature, ()) for feature in features),
         ]
 
     async def _repeat(self, act: Act, mean_ms: float) -> None:

@@ -75,7 +75,7 @@ class ScheduleLog:
         self._resumed: dict[str, int] = {}
         """The latest revision at which each pipeline was retried after it had ended."""
 
-    def read(self) -> "ScheduleLog":
+    def read(self) -> ScheduleLog:
         """Check each revision of the log."""
         for revision, events in self._record.cluster.log.items():
             self._revision = revision
@@ -323,5 +323,5 @@ class ScheduleLog:
     def _may_meet(self, run: _Run, deadline: Deadline) -> bool:
         if deadline.kind == "finish_by":
             return self._state(run, self._revision) == "done"
-        claims = (stay for trace in self._jobs(run) for stay in trace.entries(State.RUNNING))
+        claims = (*trace.entries(State.RUNNING) for trace in self._jobs(run))
         return any(stay.revision <= self._revision for stay in claims)

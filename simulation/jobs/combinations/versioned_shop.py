@@ -8,7 +8,7 @@ import logging
 import sys
 from datetime import UTC, date, datetime
 from random import Random
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 from structlog.testing import capture_logs
@@ -35,7 +35,7 @@ _SHIFT_HOURS = 12  # longer than the backoff of frequent recomputations
 _DEATHS_MAX = 2  # in one shift; a job has five attempts
 _PARTIAL = 100  # what a failing attempt leaves behind
 
-Fate: TypeAlias = Literal["succeeds", "has no version", "is retried", "dies"]
+Fate = Literal["succeeds", "has no version", "is retried", "dies"]
 
 
 class Upload(msgspec.Struct, frozen=True):

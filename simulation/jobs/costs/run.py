@@ -94,7 +94,7 @@ class _Machine:
 
     worker: FixedPaceWorker
 
-    def __init__(self, name: str, run: "_Run") -> None:
+    def __init__(self, name: str, run: _Run) -> None:
         schedule = run.schedule
         rng = run.schedule.stream(name)
         app = App()

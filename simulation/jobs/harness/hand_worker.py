@@ -65,12 +65,7 @@ class HandWorker:
             guard = unchanged_since(queue_keys.shut, access.revision)
             reply = await self._client.txn([guard], claims[:limit])
         held = []
-        for kv in (
-            kv
-            for op_reply in reply.replies
-            if isinstance(op_reply, ClaimReply)
-            for kv in op_reply.kvs
-        ):
+        for kv in (*op_reply.kvs for op_reply in reply.replies if isinstance(op_reply, ClaimReply)):
             job = decode_job(kv.value)
             assert job is not None
             held.append(Held(JobId(queue, kv.key.rpartition(b"/")[2].decode()), kv, job))

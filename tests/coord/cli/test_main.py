@@ -82,7 +82,7 @@ def test_other_packages_add_commands_but_cannot_replace_one(
         EntryPoint(name, "coord_test_extension:hello", "coord.commands")
         for name in ("hello", "get")
     ]
-    monkeypatch.setattr("importlib.metadata.entry_points", lambda group: points)
+    monkeypatch.setattr(sys.modules["coord.cli.main"], "entry_points", lambda group: points)
     assert coord_command("hello").stdout == "hello\n"
     assert "hello" in coord_command("--help").stdout
     assert coord_command("get", "a", get=RangeReply(1)).stdout == ""

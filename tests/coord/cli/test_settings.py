@@ -344,7 +344,7 @@ def test_nodes_that_up_starts_take_nothing_meant_for_others(
         return 0
 
     monkeypatch.setattr("coord.cli.nodes.serve.die_with_parent", lambda pid, number: None)
-    monkeypatch.setattr("coord.node.serve.serve", serve)
+    monkeypatch.setattr("coord.cli.nodes.serve.serve_node", serve)
     monkeypatch.setenv("COORD_SERVE_ADVERTISE_CLIENT", "tcp://10.0.0.1:1")
     monkeypatch.setenv("COORD_SERVE_CONFIG", "missing.toml")
     plans = plan_nodes(1, tmp_path, 7400)

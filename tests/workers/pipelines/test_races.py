@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from coord.client.ops import Text, key_bytes
-from coord.process.lazy_log import LazyLog
+from coord.process.event_log import EventLog
 from coord.protocol.requests import Compare, RangeReply, Txn, TxnOp, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.jobs.states import State
@@ -218,7 +218,7 @@ async def test_an_expired_pipeline_is_logged_only_if_it_was_deleted(is_retried: 
     world = PipelineWorld()
     pipeline = await _fail_pipeline(world, 1)
     client = _Overtaken(world.cluster, b"/forget/", lambda: world.store.retry(pipeline))
-    with patch.object(LazyLog, "info", create=True) as log_info:
+    with patch.object(EventLog, "info", create=True) as log_info:
         async with world.steward(client if is_retried else None):
             await world.advance(KEEP_MS)
             await settle(500)

@@ -12,6 +12,8 @@ import uuid
 from abc import ABC, abstractmethod
 from urllib.parse import quote
 
+lazy from apprise.plugins.opsgenie import OPSGENIE_API_LOOKUP
+
 from coord.workers.alerts.changes import Status
 from coord.workers.alerts.message import Message, fit, neutralize
 from coord.workers.alerts.receivers.through_apprise import AppriseReceiver
@@ -96,8 +98,6 @@ class Opsgenie(Pager):
 
     async def _close(self, key: str) -> None:
         # Apprise closes only the alerts that the same process has opened.
-        from apprise.plugins.opsgenie import OPSGENIE_API_LOOKUP
-
         alerts_url = OPSGENIE_API_LOOKUP[self._service.region_name]
         webhook = create_webhook(
             f"{alerts_url}/{quote(key, safe='')}/close?identifierType=alias",

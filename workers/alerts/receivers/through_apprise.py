@@ -19,7 +19,7 @@ class AppriseReceiver:
 
     def __init__(self, url: str, scheme: str) -> None:
         try:
-            import apprise
+            import apprise  # noqa: PLC0415
         except ImportError:
             raise Misuse(
                 f"{scheme}:// needs Apprise; install coord with the extra `alerts`"

@@ -199,7 +199,7 @@ async def _build_jobs_for(
                 error.args = (f"{error} - at `$.jobs[{index}]`",)
             raise
         await asyncio.sleep(0)  # a batch must not hold up other requests
-    served_queues = {queue for live in registry.workers for queue in live.worker.given_queues}
+    served_queues = {*live.worker.given_queues for live in registry.workers}
     return new_jobs, catalog.warnings | {
         f"no known worker serves queue {queue}"
         for queue in {job.queue for job in new_jobs}

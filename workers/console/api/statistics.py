@@ -83,12 +83,7 @@ async def list_functions(request: Request, queue: str = "") -> list[FunctionFigu
         for function_counts in period.of(queue, ""):
             totals.setdefault(function_counts.name, Counts()).add(function_counts)
     workers = [] if queue else await read_worker_functions(console.jobs.client, console.jobs.places)
-    names = {
-        name
-        for registration in workers
-        if registration.known
-        for name in registration.known.functions
-    }
+    names = {*registration.known.functions for registration in workers if registration.known}
     return [
         FunctionFigures(name=name, **_summarize_counts(totals.get(name, Counts())))
         for name in sorted({*totals, *names})
@@ -114,10 +109,9 @@ async def show_statistics(request: Request, queue: str = "", name: str = "") -> 
         and (not registration.known or name in ("", *registration.known.functions))
     ]
     limits = {
-        limit
+        *registration.known.functions[name].limits
         for registration in eligible_workers
         if name and registration.known
-        for limit in registration.known.functions[name].limits
     }
     queues = {
         function_counts.queue

@@ -10,7 +10,6 @@ from coord.workers.errors import BadArguments
 from coord.workers.flows.ordered_sets import with_stable_sets
 from coord.workers.flows.plain_values import BadValue
 from coord.workers.flows.records import ARGUMENTS, SUSPENDED, Kind, Record, Status
-from coord.workers.flows.replay.effects import T
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.values import UNREADABLE_VALUE
 from coord.workers.functions.arguments import replace_arguments
@@ -22,7 +21,7 @@ Noted = dict[str | int, object]
 """The arguments that type notes have restored, by name or else by position."""
 
 
-def with_first_arguments(
+def with_first_arguments[T](
     run: Run, body: Callable[[], T], read_notes: Callable[[], Noted] | None
 ) -> Callable[[], T]:
     """Return the call of the function, with its arguments as they were read at its start.

@@ -51,7 +51,7 @@ class TaskCalls:
         self.counts[label] += 1
         return f"{self.prefix}{label}#{self.counts[label]}"
 
-    def subtask(self, label: str) -> "TaskCalls":
+    def subtask(self, label: str) -> TaskCalls:
         """Return the `TaskCalls` of the next task that this one starts."""
         return TaskCalls(self.name(label) + "/", is_subtask=True)
 

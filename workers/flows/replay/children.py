@@ -212,10 +212,9 @@ class Children:
                 name for name, record in records.items() if record.order > last_work_order
             )
         return tuple(
-            job
+            *decode_value(record.value)
             for name, record in records.items()
             if name in call_names and record.kind is Kind.ENQUEUE and record.status is Status.DONE
-            for job in decode_value(record.value)
         )
 
     @staticmethod

@@ -473,11 +473,7 @@ class Rule:
         record = entry.record
         if text == ARGUMENTS and not record.is_legacy:
             names = differing_arguments(record.parts, call.parts, call.defaults(record.parts))
-            paths = (
-                path
-                for name in names
-                for path in self._fields_of(record, call.arguments, name) or [name]
-            )
+            paths = (*(self._fields_of(record, call.arguments, name) or [name]) for name in names)
             shown = ", ".join(f"`{path.removeprefix(READ)}`" for path in islice(paths, 5))
             problem += f", in {shown}" if shown else ""
         resolution = resolution_name(call.label, call.line, entry.label)

@@ -9,7 +9,7 @@ calls, so that each replay takes the same path. With a single task, they do not 
 """
 
 from collections.abc import Callable, Generator
-from typing import Any, TypeVar
+from typing import Any
 
 from attrs import Factory, define, frozen
 
@@ -18,8 +18,6 @@ from coord.workers.flows.messages import Limit, Request, StepStarted
 from coord.workers.flows.records import STEP_LOG_BYTES_MAX
 from coord.workers.flows.steps import Step
 from coord.workers.jobs.job import Attempt
-
-T = TypeVar("T")
 
 
 @frozen
@@ -166,6 +164,6 @@ class Execute:
 
 
 Effect = Flush | Begin | Turn | Settled | Race | Linger | Wait | Invoke | Drain | Execute | Request
-Effects = Generator[Effect, Any, T]
+type Effects[T] = Generator[Effect, Any, T]
 FLUSH = Flush()
 BEGIN = Begin()

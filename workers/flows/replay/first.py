@@ -17,7 +17,7 @@ from coord.workers.flows.replay.run import Run
 from coord.workers.flows.replay.signals import Head, Signals
 from coord.workers.functions.handle import AsyncJobHandle, JobHandle, build_job_results
 
-NO_DEFAULT: Any = object()
+NO_DEFAULT: Any = sentinel("NO_DEFAULT")
 
 
 @frozen

@@ -32,7 +32,7 @@ class Handlers:
     is_subtask: bool = False
     is_gathered: bool = False
 
-    def since(self, trace: TracebackType | None) -> "Handlers":
+    def since(self, trace: TracebackType | None) -> Handlers:
         """Return the handlers of an error that is being handled in the first frame of `trace`."""
         if trace is None:
             return self
@@ -46,7 +46,7 @@ class Handlers:
         With `also_later`, all clauses of the ancestors count, as they may await the task later.
         """
         outer = [(frame, None if also_later else frame.f_lasti) for frame in self.outer_frames]
-        caught = (cls for place in (*self.places, *outer) for cls in caught_classes(*place))
+        caught = (*caught_classes(*place) for place in (*self.places, *outer))
         return not set(classes).isdisjoint(caught)
 
     def may_catch_unnoticed(self, *, is_mistake: bool) -> bool:

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from random import Random as _Random
 from types import CodeType
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from coord.workers.flows import note_codes
 from coord.workers.flows.digests import digest_of
@@ -23,7 +23,6 @@ from coord.workers.flows.source import callers, calling_frame, is_library, short
 from coord.workers.flows.steps import Step, closure_of, is_immutable
 from coord.workers.jobs.fields.encoded import describe_encoded_args
 
-T = TypeVar("T")
 Calls = list[tuple[str, dict[str, Any]]]
 _DRAW_BITS_MAX = 4096  # a multiple of the generator's words, so that splitting changes no value
 _QUESTIONS = (
@@ -150,7 +149,7 @@ class Draws:
         if (sequence := f"{prefix}@random") not in self._sequences:
             return None
 
-        def draw(bits: int | None, value: T, make: Callable[[_Random], T]) -> T:
+        def draw[T](bits: int | None, value: T, make: Callable[[_Random], T]) -> T:
             return self._replay_draw(sequence, bits, value, make) if is_body() else value
 
         class Random(_Random):  # by this name, it counts among the arguments of a step
@@ -169,7 +168,7 @@ class Draws:
 
         return Random(seed)
 
-    def _replay_draw(
+    def _replay_draw[T](
         self, sequence: str, bits: int | None, value: T, make: Callable[[_Random], T]
     ) -> T:
         """Return the value of a draw: `value` is next in its sequence, and `make` draws another."""

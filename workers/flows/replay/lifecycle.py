@@ -184,7 +184,7 @@ class Replay:
         yield FLUSH
         yield Write((clear_dead_marker,))
 
-    def again(self) -> "Replay":
+    def again(self) -> Replay:
         """Return a run that replays the records of this one, and does no new work."""
         other = Replay(self.run.link, self.run.declared, self._timer, self.run.log, self.run.tasks)
         other.run.copy_from(self.run)

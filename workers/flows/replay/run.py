@@ -50,7 +50,7 @@ from coord.workers.flows.replay.divergence import (
     Rule,
     resolution_name,
 )
-from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Linger, Settled, T, Turn, Wait
+from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Linger, Settled, Turn, Wait
 from coord.workers.flows.replay.failures import (
     cause_of,
     chain,
@@ -212,7 +212,7 @@ class Run:
         version = self.declared.version
         self.mark = Mark(version, self.mark.start + 1, version, JOURNAL_FORMAT)
 
-    def copy_from(self, other: "Run") -> None:
+    def copy_from(self, other: Run) -> None:
         """Load the mark, the code and the records of another run, in order to replay it."""
         self.mark = other.mark
         self.body = other.body
@@ -662,7 +662,7 @@ class Run:
 
         return self.read(call, record, decode)
 
-    def read(self, call: Call, record: Record, decode: Callable[[], T]) -> T:
+    def read[T](self, call: Call, record: Record, decode: Callable[[], T]) -> T:
         """Return the result of `decode`; suspend the function if the record is unreadable."""
         try:
             value = decode()
@@ -829,7 +829,7 @@ class Run:
 
     def blame(self, error: BaseException) -> None:
         """Mark the records that make each replay raise an error, so that a retry forgets them."""
-        names = [name for cause in chain(error) for name in self.trail.records_of(cause)]
+        names = [*self.trail.records_of(cause) for cause in chain(error)]
         self._set_fatal(names, True)
 
     def _set_fatal(self, names: Iterable[str], is_fatal: bool) -> None:
@@ -845,8 +845,8 @@ class Run:
         due_unix_ms = min((wait.due_unix_ms for wait in waits if wait.due_unix_ms), default=0)
         wake_on = Sleep(
             due_unix_ms,
-            tuple(sorted({name for wait in waits for name in wait.signals})),
-            tuple(jobs for wait in waits for jobs in wait.jobs),
+            tuple(sorted({*wait.signals for wait in waits})),
+            tuple(*wait.jobs for wait in waits),
             knows_cancel=self.cancellation.reason is not None,
             failed_step=next((wait.failed_step for wait in waits if wait.failed_step), None),
         )

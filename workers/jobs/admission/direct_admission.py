@@ -305,7 +305,7 @@ def _at_most(prefix: bytes, units: int) -> tuple[Compare, Compare]:
 def _applicable_rule_names(limits: Sequence[str]) -> list[str]:
     """Return the names of all rules that could apply to these limits."""
     user_limits = (limit for limit in limits if not limit.startswith(BUILT_IN_LIMITS))
-    return [name for limit in user_limits for name in rule_names(limit)]
+    return [*rule_names(limit) for limit in user_limits]
 
 
 def _decode_terms(rule: bytes) -> _Terms | None:

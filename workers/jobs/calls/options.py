@@ -359,7 +359,7 @@ class JobOptions:
                 raise Misuse(f"{detail} longer waits, or less jitter")
             object.__setattr__(self, "attempts_max", count)
 
-    def changed(self, changes: Mapping[str, object]) -> "JobOptions":
+    def changed(self, changes: Mapping[str, object]) -> JobOptions:
         """Return a copy with some options changed. The names of fields are accepted too.
 
         Raises:

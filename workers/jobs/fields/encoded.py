@@ -51,7 +51,7 @@ def split_encoded(args: Mapping[str, object]) -> tuple[dict[str, object], dict[s
 
 def marks_of(encoded: Iterable[str]) -> dict[str, object]:
     """Return a `@codec.NAME` marker argument for each codec that these values use."""
-    names = {name for text in encoded for name in text[len(START) :].partition(")")[0].split()}
+    names = {*text[len(START) :].partition(")")[0].split() for text in encoded}
     return {MARK + name: True for name in sorted(names)}
 
 

@@ -30,11 +30,11 @@ class StageNote(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     doubt: str = ""
     refuses_key: bool = False
 
-    def after_retry(self) -> "StageNote":
+    def after_retry(self) -> StageNote:
         """Return the note for a dead job that a person retries, which settles its `doubt`."""
         return msgspec.structs.replace(self, doubt="")
 
-    def for_spawned_job(self) -> "StageNote | None":
+    def for_spawned_job(self) -> StageNote | None:
         """Return the note for a job that this one adds to its own stage, which is not an item."""
         if not (self.approvals or self.refuses_key):
             return None

@@ -67,7 +67,7 @@ class TypeNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True,
     """
 
     name: str
-    parts: "list[TypeNode | None] | dict[str, TypeNode] | None" = None
+    parts: list[TypeNode | None] | dict[str, TypeNode] | None = None
     unset: tuple[str, ...] = ()
     sent: Annotated[SentObject | None, _NEW] = None
     is_implied: Annotated[bool, _NEW] = False

@@ -8,7 +8,7 @@ keep them. A definition is rebuilt from its settings, so there `check_known` ref
 import functools
 import types
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import inspect
@@ -16,7 +16,6 @@ from msgspec import inspect
 from coord.errors import Refused
 from coord.recipes.parts.decoding import UNREADABLE
 
-T = TypeVar("T")
 _type_info: Callable[[type], inspect.Type] = functools.cache(inspect.type_info)
 
 
@@ -25,7 +24,7 @@ class Rewritten(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A stored struct that keeps the fields which this release does not know."""
 
 
-class Decoder(Generic[T]):
+class Decoder[T]:
     """Decodes records of one type, from JSON if they begin with a brace, else from msgpack."""
 
     def __init__(self, kind: type[T]) -> None:

@@ -8,13 +8,11 @@ from contextlib import suppress
 from datetime import datetime
 from functools import cache, lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING
 from zoneinfo import ZoneInfo
+lazy from importlib.resources import files
+lazy from importlib.resources.abc import Traversable
 
 import tzdata  # type: ignore[import-untyped,unused-ignore]
-
-if TYPE_CHECKING:
-    from importlib.resources.abc import Traversable
 
 
 class _PackagedZone(ZoneInfo):
@@ -40,9 +38,7 @@ def in_zone(moment: datetime, name: str) -> datetime:
     return by_system if by_system.utcoffset() == by_newest.utcoffset() else by_newest
 
 
-def _locate_packaged_file(path: str) -> "Traversable":
-    from importlib.resources import files  # slow to import, and most programs need no zone
-
+def _locate_packaged_file(path: str) -> Traversable:
     return files("tzdata").joinpath(path)
 
 

@@ -47,7 +47,7 @@ def sealed_functions(places: Places, rules: Mapping[bytes, KeyValue]) -> set[str
     """Return some functions of each application that requires seals."""
     prefix = seal_rule_key(places, "")
     values = (kv.value for key, kv in rules.items() if key.startswith(prefix))
-    return {name for value in values for name in value.decode(errors="replace").splitlines()}
+    return {*value.decode(errors="replace").splitlines() for value in values}
 
 
 def queue_rules_prefix(places: Places, role: str | None = None) -> bytes:

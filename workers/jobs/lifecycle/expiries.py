@@ -34,7 +34,7 @@ class Expired:
     name: str = ""
 
     @classmethod
-    def decode(cls, value: bytes) -> "Expired":
+    def decode(cls, value: bytes) -> Expired:
         """Decode a stored count; an unreadable value gives a count of 0."""
         match value.decode(errors="replace").split(" ", 2):
             case [count, unix_ms, name] if count.isdecimal() and unix_ms.isdecimal():
@@ -45,7 +45,7 @@ class Expired:
         """Return the value to store."""
         return f"{self.count} {self.unix_ms} {self.name}".encode()
 
-    def __add__(self, other: "Expired") -> "Expired":
+    def __add__(self, other: Expired) -> Expired:
         latest = other if other.unix_ms >= self.unix_ms else self
         return evolve(latest, count=self.count + other.count)
 

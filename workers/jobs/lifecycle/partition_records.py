@@ -62,7 +62,7 @@ class PartitionKeys:
     prefix: bytes
 
     @classmethod
-    def of(cls, places: Places, queue: str) -> "PartitionKeys":
+    def of(cls, places: Places, queue: str) -> PartitionKeys:
         """Return the keys of a queue."""
         return cls(places.partitions + queue.encode() + b"/")
 

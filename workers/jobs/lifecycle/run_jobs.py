@@ -20,7 +20,7 @@ The transaction that changes a job also changes its entry. A job that succeeds l
 successes are the added jobs without an entry. RUN is empty for a fan-out outside a schedule's run.
 """
 
-from typing import ClassVar, Literal, TypeAlias
+from typing import ClassVar, Literal
 
 import msgspec
 from attrs import frozen
@@ -36,8 +36,8 @@ from coord.workers.jobs.run_info import ERROR_CHARS_MAX, run_of
 from coord.workers.jobs.states import State
 
 RUN_JOBS_LEVEL = 8
-EntryKind: TypeAlias = Literal["open", "retrying", "dead", "failed", "stopped", "cancelled"]
-ResumeKind: TypeAlias = Literal["stopped", "failed"]
+EntryKind = Literal["open", "retrying", "dead", "failed", "stopped", "cancelled"]
+ResumeKind = Literal["stopped", "failed"]
 ENDED_KINDS: tuple[EntryKind, ...] = ("dead", "failed", "stopped", "cancelled")
 
 

@@ -89,7 +89,7 @@ async def read_unfinished_children(job_space: JobSpace, parent: JobId) -> list[J
     child_entries = [
         kv async for page in all_pages for kv in page.kvs if kv.key.split(b"/")[-2] == b"open"
     ]
-    child_entries += [kv async for page in dead_pages for kv in page.kvs]
+    child_entries += [*page.kvs async for page in dead_pages]
     return [JobId.parse(kv.key.rpartition(b"/")[2].decode()) for kv in child_entries]
 
 
@@ -189,7 +189,7 @@ async def _select_replaced_children(
 ) -> list[OldChild]:
     """Return the children that are neither kept nor part of an undo, given that none blocks."""
     exempt = {job for job, entry in entries.items() if ANYONE in owners_in(entry.value)}
-    functions = {parent for child in children for parent in _ancestors_of(child)}
+    functions = {*_ancestors_of(child) for child in children}
     functions.update(child.id for child in children if child.job and child.job.is_durable)
     flows = [FlowKeys(job_space.places, job) for job in sorted(functions)]
     undo_flags = await with_each(flows, partial(is_undoing, job_space.client))
@@ -222,7 +222,7 @@ async def build_stop_children_txn(job_space: JobSpace, children: Sequence[OldChi
     with if_permitted():
         never = ops.modified(oldest[0].found.kv.key, "<", 0)
         await job_space.client.txn([never], nested_txns)  # only tests the permission
-        guards = tuple(guard for child in oldest for guard in child.unchanged)
+        guards = tuple(*child.unchanged for child in oldest)
         return PendingTxn(guards, tuple(nested_txns))
     return EMPTY_TXN
 
@@ -244,7 +244,7 @@ async def _build_stop_op(job_space: JobSpace, child: JobStatus) -> TxnOp:
 async def _find_dead_parents(job_space: JobSpace, children: Sequence[JobStatus]) -> list[JobId]:
     """Return the failed ancestors of these jobs whose children `cancel_replaced` would reach."""
     roots = {_ancestors_of(child)[0] for child in children}
-    parents = sorted({parent for child in children for parent in _ancestors_of(child)})
+    parents = sorted({*_ancestors_of(child) for child in children})
     keys = [FlowKeys(job_space.places, parent) for parent in parents]
     deaths = await read_keys(job_space.client, [flow.prefix + DEAD.encode() for flow in keys])
     reachable_parents = []
@@ -309,9 +309,7 @@ async def cancel_replaced(
     cancel_one = partial(_cancel, job_space, is_redo=is_redo)
     # The newest go first, or each end would let the next child of a fan-out start.
     while jobs := newest_first(children):
-        children = [
-            child for grandchildren in await with_each(jobs, cancel_one) for child in grandchildren
-        ]
+        children = [*grandchildren for grandchildren in await with_each(jobs, cancel_one)]
 
 
 async def _cancel(job_space: JobSpace, child: JobId, *, is_redo: bool) -> list[JobId]:

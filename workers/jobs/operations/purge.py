@@ -17,7 +17,6 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import groupby, islice, product
-from typing import TypeAlias
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, Unavailable
@@ -42,7 +41,7 @@ from coord.workers.jobs.states import State
 
 log = logging.getLogger("coord.workers")
 
-Warn: TypeAlias = Callable[[str], object] | None
+type Warn = Callable[[str], object] | None
 CHUNK_JOBS = 64  # per transaction; each job needs about ten operations
 _NEED_FEWER = (ErrorCode.DUPLICATE_KEY, ErrorCode.REQUEST_TOO_LARGE)
 _HELD_BACK = (State.LATER, State.PARKED)

@@ -125,7 +125,7 @@ class Receipts:
         )
 
     @staticmethod
-    def written_by(client: object) -> "Receipts | None":
+    def written_by(client: object) -> Receipts | None:
         """Return the receipts for which `once` has made a client; None for any other client."""
         return client.receipts if isinstance(client, _ReceiptClient) else None
 

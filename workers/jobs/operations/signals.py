@@ -13,6 +13,7 @@ key, the signal is forwarded after that job has released it.
 """
 
 import hashlib
+import logging
 from collections.abc import Awaitable, Callable
 
 import msgspec
@@ -21,7 +22,6 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import Misuse
-from coord.process.lazy_log import LazyLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import Contended
@@ -65,7 +65,7 @@ Seal = Callable[[bytes], Awaitable[bytes]]
 """Applies the codecs of an application to msgpack."""
 
 
-log = LazyLog("workers")
+log = logging.getLogger("coord.workers")
 
 
 @frozen
@@ -206,10 +206,10 @@ async def forward_signals(job_space: JobSpace, finished_id: JobId) -> bool:
         try:
             await _forward(job_space, finished_id, kv)
         except KeyClash as error:
-            log.warning("signal will be forwarded later", job=finished_id, error=str(error))
+            log.warning("a signal to job %s will be forwarded later: %s", finished_id, error)
             return False
         except SignalRefused as error:
-            log.warning("signal not forwarded", job=finished_id, error=str(error))
+            log.warning("a signal to job %s was not forwarded: %s", finished_id, error)
             break
     return True
 
@@ -226,7 +226,7 @@ async def _forward(job_space: JobSpace, finished_id: JobId, kv: KeyValue) -> Non
     )
     if not (await job_space.client.get(_start_key(job_space, finished_id, new_job))).kvs:
         log.warning(
-            "signal not forwarded", job=finished_id, error="its sender may not enqueue jobs"
+            "a signal to job %s was not forwarded: its sender may not enqueue jobs", finished_id
         )
         return
     delivery = _Delivery(signal_name(kv.key), replace(signal, start=None), source=kv.key)

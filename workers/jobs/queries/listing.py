@@ -76,9 +76,7 @@ async def first_jobs(
                     searched_states.discard(status.state)
                 if first_state not in searched_states:
                     break
-        jobs += [status for state_jobs in jobs_by_state.values() for status in state_jobs][
-            :remaining_count
-        ]
+        jobs += [*state_jobs for state_jobs in jobs_by_state.values()][:remaining_count]
     return jobs
 
 

@@ -70,7 +70,7 @@ async def _read_statuses(
     """Read several jobs of one queue in one transaction; return statuses and the revision."""
     queue_keys = job_space.places.queue(job_ids[0].queue)
     items = [job_id.item.encode() for job_id in job_ids]
-    reads: list[TxnOp] = [read for item in items for read in held_reads(queue_keys, item)]
+    reads: list[TxnOp] = [*held_reads(queue_keys, item) for item in items]
     for job_id, item in zip(job_ids, items, strict=True):
         places = (
             queue_keys.ready,

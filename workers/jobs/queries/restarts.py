@@ -138,11 +138,7 @@ async def _read_notes(job_space: JobSpace, owner: str) -> list[KeyValue]:
         for period in periods
     ]
     with if_permitted():
-        return [
-            kv
-            for reply in range_replies(await job_space.client.txn(success=reads))
-            for kv in reply.kvs
-        ]
+        return [*reply.kvs for reply in range_replies(await job_space.client.txn(success=reads))]
     return []
 
 

@@ -72,7 +72,7 @@ async def skipped_by_removal(job_space: JobSpace, jobs: Sequence[JobStatus]) -> 
     ]
     with if_permitted():
         matches = await with_each(unfinished, lambda job: _find_pending_undos(job_space, job))
-        return {job for job_ids in matches for job in job_ids}
+        return {*job_ids for job_ids in matches}
     return set()
 
 

@@ -84,7 +84,7 @@ def _summarize(revision: int, edit: _Edit) -> _Definition:
     pipeline = edit.schedule.pipeline if edit.schedule else None
     stages = pipeline.stages if pipeline else ()
     names = frozenset(stage.name for stage in stages)
-    inputs = frozenset(source for stage in stages for source in _list_inputs(stage.gate))
+    inputs = frozenset(*_list_inputs(stage.gate) for stage in stages)
     return _Definition(revision, edit.at_unix_ms, names, inputs)
 
 

@@ -43,7 +43,7 @@ from attrs import evolve, frozen
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.process.lazy_log import LazyLog
+from coord.process.event_log import EventLog
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.gates.conditions import (
     Leaf,
@@ -81,7 +81,7 @@ from coord.workers.pipelines.spec import Stage
 _REQUESTED_CAUSES = ("run", "backfill")
 _PAST_TIME_TEXT = "not counted again for a past due time"
 
-log = LazyLog("pipelines")
+log = EventLog("pipelines")
 
 
 @frozen

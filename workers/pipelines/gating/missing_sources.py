@@ -46,7 +46,7 @@ class Names(msgspec.Struct, frozen=True):
     names: tuple[str, ...]
 
     @classmethod
-    def of(cls, names: Collection[str]) -> "Names":
+    def of(cls, names: Collection[str]) -> Names:
         """Count and sort some names."""
         return cls(len(names), tuple(sorted(names)[:NAMES_LISTED]))
 
@@ -280,7 +280,7 @@ def count_sources(partitions: Iterable[str]) -> Counter[str]:
 
 def count_all_sources(tally: PartitionTally) -> Counter[str]:
     """Count the partitions of all states by their source."""
-    return count_sources(name for names in tally.by_state.values() for name in names)
+    return count_sources(*names for names in tally.by_state.values())
 
 
 def _required_count(stage: Stage, queue: str) -> int:
@@ -305,7 +305,7 @@ def _select_stage_records(
 
 
 def _select_queue_shortfalls(records: Mapping[str, MissingInput], queue: str) -> list[Shortfall]:
-    shortfalls = (shortfall for record in records.values() for shortfall in record.shortfalls)
+    shortfalls = (*record.shortfalls for record in records.values())
     return [shortfall for shortfall in shortfalls if shortfall.queue == queue]
 
 

@@ -12,7 +12,6 @@ earlier results, or if the stage has a gate and has failed.
 
 import logging
 from collections.abc import Mapping, Sequence
-from typing import TypeAlias
 
 import msgspec
 from attrs import define, field, frozen
@@ -61,7 +60,7 @@ log = logging.getLogger("coord.workers")
 
 WHOLE_RUN = ""  # in place of a stage's name
 
-RunKey: TypeAlias = tuple[str, int]
+type RunKey = tuple[str, int]
 """The name of a schedule, and a scheduled time in Unix milliseconds."""
 
 
@@ -129,7 +128,7 @@ class _CheckedRun:
         if reason:
             self.stale.setdefault(stage, Staleness(reason, origin or self.info))
 
-    def inherit(self, dependency: _Dependency, upstream: "_CheckedRun") -> None:
+    def inherit(self, dependency: _Dependency, upstream: _CheckedRun) -> None:
         """Mark a stage as outdated if the upstream work that it used is, or is being replaced."""
         used_stages = {*upstream.pipeline.positions}
         if dependency.leaf.stage in used_stages:
@@ -334,17 +333,17 @@ class OutdatedSearch:
         self._runs[key] = await inputs.check(due_unix_ms) if inputs else None
         return self._runs[key]
 
-    async def _load_inputs(self, name: str) -> "_ScheduleInputs | None":
+    async def _load_inputs(self, name: str) -> _ScheduleInputs | None:
         if name not in self._schedules:
             self._schedules[name] = await self._read_schedule(name)
         return self._schedules[name]
 
-    async def _read_schedule(self, name: str) -> "_ScheduleInputs | None":
+    async def _read_schedule(self, name: str) -> _ScheduleInputs | None:
         job_space = self._job_space
         schedule = await read_schedule_as(job_space.client, job_space.places, name, _Scheduled)
         return await self._read_inputs(schedule) if schedule else None
 
-    async def _read_inputs(self, schedule: _Scheduled) -> "_ScheduleInputs":
+    async def _read_inputs(self, schedule: _Scheduled) -> _ScheduleInputs:
         job_space = self._job_space
         name = schedule.name
         gates = (stage.gate for stage in schedule.pipeline.stages)

@@ -10,7 +10,6 @@ the stage has opened before and all its signals were sent to that day.
 
 import hashlib
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from typing import TypeAlias
 
 import msgspec
 from attrs import evolve
@@ -71,7 +70,7 @@ _EXPIRED = LeafState(
     "`coord pipeline open-gate`",
 )
 
-ReadTally: TypeAlias = Callable[[str, PartitionKeys, Window], Awaitable[PartitionTally]]
+type ReadTally = Callable[[str, PartitionKeys, Window], Awaitable[PartitionTally]]
 """Returns the partitions that the stage with a given name waits for."""
 
 
@@ -82,9 +81,7 @@ def needs_reading(stage: Stage, run: Run) -> bool:
 
 def build_counting_ops(places: Places, pipeline: Pipeline) -> list[TxnOp]:
     """Build operations that enable success counting for the queues in a pipeline's gates."""
-    queues = success_queues(
-        leaf for stage in pipeline.stages for leaf in counted_leaves(stage.gate)
-    )
+    queues = success_queues(*counted_leaves(stage.gate) for stage in pipeline.stages)
     return build_start_counting_ops(places, queues)
 
 
@@ -99,9 +96,7 @@ def awaiting(places: Places, pipeline: Pipeline) -> list[TxnOp]:
 
 def stage_triggers(places: Places, stage: Stage, run: Run) -> list[Trigger]:
     """Return the changes that may open the gate of a stage."""
-    all_triggers = [
-        trigger for leaf in store_leaves(stage.gate) for trigger in triggers(places, leaf)
-    ]
+    all_triggers = [*triggers(places, leaf) for leaf in store_leaves(stage.gate)]
     if run.schedule and (count_leaves := counted_leaves(stage.gate)):
         all_triggers += (Trigger((counted_keys(places, leaf),)) for leaf in count_leaves)
         all_triggers.append(Trigger((mark_key(places, run.schedule, stage.name),)))
@@ -260,7 +255,7 @@ class RunGates:
         return observations
 
     async def _find_partitioned_leaves(self, stages: Sequence[Stage]) -> frozenset[Leaf]:
-        candidates = [leaf for stage in stages for leaf in partition_leaves(stage.gate)]
+        candidates = [*partition_leaves(stage.gate) for stage in stages]
         names = (leaf.queue for leaf in candidates)
         queues = await find_partitioned_queues(self._client, self._places, names)
         return frozenset(leaf for leaf in candidates if leaf.queue in queues)

@@ -14,7 +14,7 @@ retries it with equal arguments, it still gets that key.
 import hashlib
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 import msgspec
 from attrs import define, field, frozen
@@ -42,7 +42,7 @@ from coord.workers.pipelines.spec import JobTemplate, Stage
 PAGE_RECORDS = 1000
 ITEMS_LISTED = 100  # of each kind
 
-ItemKind: TypeAlias = Literal["new", "changed", "uncertain", "vanished", "unchanged"]
+ItemKind = Literal["new", "changed", "uncertain", "vanished", "unchanged"]
 
 _FAILED = "an earlier job for it has failed or was cancelled, and may have had its effect"
 _OTHER_WORK = "a run with other parameters has processed it"

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
-from coord.process.lazy_log import LazyLog
+from coord.process.event_log import EventLog
 from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore
@@ -27,7 +27,7 @@ from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.scheduler.incomplete_actions import find_abandoned_actions
 from coord.workers.steward.chore import Tenure
 
-log = LazyLog("schedules")
+log = EventLog("schedules")
 
 
 async def settle(context: EditContext, planner: Planner, action: str, since: int | None) -> bool:

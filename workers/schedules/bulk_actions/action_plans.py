@@ -22,7 +22,7 @@ pause, and are chosen last.
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from itertools import islice, pairwise
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from attrs import Factory, evolve, frozen
 from msgspec.structs import replace
@@ -60,7 +60,7 @@ from coord.workers.schedules.scheduler.pending_intervals import count_owed
 from coord.workers.schedules.scheduler.stored_form import decode_state
 from coord.workers.timetable.times import count_due_times, dues, iso, next_due, parse_time
 
-ManyAction: TypeAlias = Literal["pause", "resume", "remove", "run", "skip"]
+ManyAction = Literal["pause", "resume", "remove", "run", "skip"]
 LOG_IN_ERRORS = (ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
 
 
@@ -138,7 +138,7 @@ class Planned:
         return stops.is_paused(self.after, now_unix_ms) > stops.is_paused(self.before, now_unix_ms)
 
 
-Decision: TypeAlias = Callable[[Planned], Awaitable[Planned]]
+type Decision = Callable[[Planned], Awaitable[Planned]]
 """Returns the plan for a schedule, given an initial plan that changes nothing."""
 
 

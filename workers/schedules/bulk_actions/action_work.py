@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import TypeAlias
 
 from attrs import Factory, define, evolve
 
@@ -22,9 +21,9 @@ from coord.workers.schedules.bulk_actions.action_records import (
 from coord.workers.schedules.edits.edits import EditAuthor, EditContext
 from coord.workers.schedules.manual_runs import single_run
 
-Progress: TypeAlias = Callable[[int, int], object]
+type Progress = Callable[[int, int], object]
 """Called with the number of finished schedules and the total number."""
-Confirmed: TypeAlias = Mapping[str, tuple[object, ...]]
+type Confirmed = Mapping[str, tuple[object, ...]]
 """The `Planned.target` that a person has confirmed for each schedule."""
 
 

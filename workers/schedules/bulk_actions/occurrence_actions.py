@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from datetime import datetime
-from typing import Any, Literal, TypeAlias, get_args
+from typing import Any, Literal, get_args
 
 from attrs import evolve, field, frozen
 
@@ -42,7 +42,7 @@ from coord.workers.timetable.days import date_of
 from coord.workers.timetable.times import count_due_times, is_due, parse_time
 from coord.workers.timetable.zones import find_zone, zone_name
 
-OccurrenceAction: TypeAlias = Literal["send", "skip", "move", "restore"]
+OccurrenceAction = Literal["send", "skip", "move", "restore"]
 OCCURRENCES_MAX = 20_000
 
 
@@ -184,9 +184,7 @@ class OccurrenceWork:
             self._warnings += result.warnings
             for name, error in result.failed.items():
                 self._reject_all(name, error)
-        outcomes = [
-            outcome for by_identity in self._outcomes.values() for outcome in by_identity.values()
-        ]
+        outcomes = [*by_identity.values() for by_identity in self._outcomes.values()]
         return OccurrenceResult(
             done=tuple(outcome for outcome in outcomes if not outcome.reason),
             rejected=tuple(outcome for outcome in outcomes if outcome.reason),
@@ -197,7 +195,7 @@ class OccurrenceWork:
 
     def _affected_runs(self, names: Iterable[str]) -> AffectedRuns | None:
         """Return the count and time range of these schedules' accepted occurrences, if any."""
-        outcomes = (outcome for name in names for outcome in self._outcomes[name].values())
+        outcomes = (*self._outcomes[name].values() for name in names)
         times = [outcome.before_unix_ms for outcome in outcomes if not outcome.reason]
         return AffectedRuns(len(times), min(times), max(times)) if times else None
 

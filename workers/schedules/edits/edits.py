@@ -142,7 +142,7 @@ class EditContext:
         """The clock for the times of edits."""
         return self.job_space.timer
 
-    def through(self, client: JobClient) -> "EditContext":
+    def through(self, client: JobClient) -> EditContext:
         """Return this context for a wrapper of its client."""
         return evolve(self, job_space=self.job_space.through(client))
 

@@ -194,7 +194,7 @@ class ScheduleKind(Kind[Schedule]):
             return None
         return lambda new: new if new.paused else with_pause(new, max(ends), now)
 
-    def recording_switches(self, declared: Schedule) -> "ScheduleKind":
+    def recording_switches(self, declared: Schedule) -> ScheduleKind:
         """Return a copy whose `write` records whether the declaration asks for a pause."""
         return evolve(self, declared_pause=declared.paused)
 

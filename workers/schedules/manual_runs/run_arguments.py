@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from datetime import date, datetime
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -20,7 +20,7 @@ from coord.workers.timetable.times import (
     parse_time,
 )
 
-Day: TypeAlias = date | datetime | str
+type Day = date | datetime | str
 """A whole day or one time, also as ISO 8601 text; without an offset, in the schedule's zone."""
 
 

@@ -1,7 +1,7 @@
 """Works out what an edit does to occurrences. The preview and the edit both call `reschedule`."""
 
 from collections.abc import Iterator, Sequence
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from attrs import evolve, frozen
 from msgspec.structs import replace
@@ -22,7 +22,7 @@ from coord.workers.schedules.schedule import Edit, Occurrence, Rule, Schedule
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.times import is_due, is_in_pause, iso
 
-Effect: TypeAlias = Literal[
+Effect = Literal[
     "unchanged", "moved", "added", "repeated", "not_repeated", "skipped", "paused", "passed",
     "dropped",
 ]  # fmt: skip

@@ -60,10 +60,9 @@ def skipped_due_times(rule: Rule, now_unix_ms: int) -> list[int]:
         return []
     unstopped_rule = without_stops(rule)
     skipped_times = (
-        due
+        *dues(unstopped_rule, max(now_unix_ms, gap.first_unix_ms - 1), gap.last_unix_ms)
         for gap in gaps_of(rule)
         if gap.kind == "skip"
-        for due in dues(unstopped_rule, max(now_unix_ms, gap.first_unix_ms - 1), gap.last_unix_ms)
     )
     return sorted(set(islice(skipped_times, SKIPPED_MAX)))
 

@@ -61,9 +61,7 @@ FOLDED_MIN = 4
 # A schedule with more times in a day is omitted, because it would crowd out all others.
 OFTEN = 96
 OFTEN_ALONE = 10_000  # the same limit, for a schedule that is requested by name
-OUTCOMES: tuple[Outcome, ...] = tuple(
-    outcome for literal in get_args(Outcome) for outcome in get_args(literal)
-)
+OUTCOMES: tuple[Outcome, ...] = tuple(*get_args(literal) for literal in get_args(Outcome))
 # The line of such a run is hidden if its scheduled time has a later run.
 _UNSUCCESSFUL = ("failed", "cancelled", "expired")
 _OVERDUE = "overdue; it can still run unless you skip it"

@@ -13,7 +13,7 @@ edit of a schedule creates a version, which is a `Settings`. A line has one of t
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import pairwise
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -38,7 +38,7 @@ from coord.workers.timetable.rules import Rule
 from coord.workers.timetable.timeline import owes_all
 from coord.workers.timetable.times import is_due, is_in_pause, late_skips
 
-Outcome: TypeAlias = Literal["planned", "paused", "skipped", "moved", "missed"] | RunStatus
+Outcome = Literal["planned", "paused", "skipped", "moved", "missed"] | RunStatus
 _OVERLAPPED = "the previous run had not ended"
 _PASSED = "it was moved to a time that had passed"
 _DROPPED = "an edit removed this time"
@@ -56,11 +56,11 @@ class Period(NamedTuple):
         """Tell whether a time lies within this period."""
         return self.after_unix_ms < unix_ms <= self.until_unix_ms
 
-    def overlaps(self, other: "Period") -> bool:
+    def overlaps(self, other: Period) -> bool:
         """Tell whether another period overlaps this one."""
         return self[0] < other[1] and other[0] < self[1]
 
-    def covers(self, other: "Period") -> bool:
+    def covers(self, other: Period) -> bool:
         """Tell whether another period lies entirely within this one."""
         return self[0] <= other[0] and other[1] <= self[1]
 
@@ -119,7 +119,7 @@ class Settings(msgspec.Struct, gc=False):
     _text: str | None = None
 
     @classmethod
-    def of(cls, value: bytes, revision: int) -> "Settings | None":
+    def of(cls, value: bytes, revision: int) -> Settings | None:
         """Decode a stored edit as a version; None if the value is not an edit."""
         edit = _edit_decoder.decode(value)
         if edit is None:

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 from functools import lru_cache
-from typing import Literal, TypeAlias, get_args
+from typing import Literal, get_args
 
 from attrs import frozen
 
@@ -30,7 +30,7 @@ from coord.workers.timetable.times import next_due
 PAGE_MISSES = 100
 PAGE_SCHEDULES = 50
 IN_A_TURN = 1_000  # schedules handled before other tasks get a turn
-SortBy: TypeAlias = Literal["name", "title", "next", "edited"]
+SortBy = Literal["name", "title", "next", "edited"]
 
 
 @frozen
@@ -118,7 +118,7 @@ async def read_missed_since(job_space: JobSpace, name: str, run: RunRecord | Non
         ops.prefix_end(places.misses(name)),
         limit=PAGE_MISSES,
     )
-    kvs = [kv async for page in later_pages for kv in page.kvs]
+    kvs = [*page.kvs async for page in later_pages]
     kvs += (await job_space.client.get(places.missed_due(name))).kvs
     _, due = decode_missed(places, kvs).get(name, Missed()).left()
     return due if due > fired_unix_ms else None

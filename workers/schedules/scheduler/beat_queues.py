@@ -36,7 +36,7 @@ async def without_beat(
     # A beat whose space is held has no sender. It sends every run after the hold.
     if any(worker.name.removesuffix(STEWARD_SUFFIX) not in senders for worker in workers):
         return set()
-    served = {queue for worker in workers for queue in worker.given_queues}
+    served = {*worker.given_queues for worker in workers}
     return {name for name, queue in beat_queues.items() if queue not in served}
 
 

@@ -3,10 +3,10 @@
 import asyncio
 from collections.abc import Callable
 
-import structlog
 from attrs import evolve
 
 from coord.client.concurrency.tasks import first_of
+from coord.process.event_log import EventLog
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore
@@ -22,7 +22,7 @@ from coord.workers.schedules.scheduler.incomplete_actions import (
 
 YIELD_EVERY = 256  # schedules added before other tasks get a turn
 
-log = structlog.get_logger("schedules")
+log = EventLog("schedules")
 
 
 class ScheduleCache:

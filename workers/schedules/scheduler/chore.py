@@ -20,12 +20,12 @@ from collections.abc import Sequence
 from typing import Any
 
 import msgspec
-import structlog
 from attrs import evolve
 
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
 from coord.errors import Misuse, Refused
+from coord.process.event_log import EventLog
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.timer import Timer
@@ -81,7 +81,7 @@ IN_FLIGHT_MAX = 16  # batches that are sent concurrently
 IN_FLIGHT_MAX_SMALL = 2  # when few schedules are due, so that the next ones share a batch
 CANCEL_REASON = "the next one is due"
 
-log = structlog.get_logger("schedules")
+log = EventLog("schedules")
 
 
 class ScheduleChore:
@@ -356,7 +356,7 @@ class _Scheduler:
         """Extend a transaction to stop the old child jobs of the stages that it restarts."""
         if not retries:
             return txn
-        children = [child for retry in retries for child in retry.old_children]
+        children = [*retry.old_children for retry in retries]
         stopping = await build_stop_children_txn(self._job_space, children)
         return PendingTxn((*txn.compare, *stopping.compare), (*txn.ops, *stopping.ops))
 

@@ -14,9 +14,8 @@ event.
 import asyncio
 from collections.abc import Sequence
 
-import structlog
-
 from coord.client import ops
+from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.paging import read_keys
@@ -42,7 +41,7 @@ _REASONS = {
     "unknown": "its outcome is not known",
 }
 
-log = structlog.get_logger("schedules")
+log = EventLog("schedules")
 
 
 class DeadlineChore:

@@ -23,7 +23,7 @@ from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.errors import CoordError
-from coord.process.lazy_log import LazyLog
+from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
@@ -84,7 +84,7 @@ from coord.workers.timetable.times import (
 
 SCHEDULES_MAX = 160  # per read; each needs five operations, and a transaction has at most 1024
 
-log = LazyLog("schedules")
+log = EventLog("schedules")
 
 
 # --- reading --------------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ An interval that is neither owed nor has had a run has no record; it follows fro
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from attrs import frozen
 
@@ -18,7 +18,7 @@ from coord.workers.schedules.scheduler.runs import read_runs
 from coord.workers.timetable.intervals import Fired, last_runs, runs_for
 from coord.workers.timetable.times import is_in_pause
 
-IntervalState: TypeAlias = RunStatus | Literal["owed", "missing"]
+IntervalState = RunStatus | Literal["owed", "missing"]
 FAILED = frozenset({"failed", "cancelled", "expired"})
 
 

@@ -384,7 +384,7 @@ def _reset_if_settled_ahead(state: ScheduleState, now_unix_ms: int) -> ScheduleS
 
 def _decide_ready_times(
     schedule: Schedule, state: ScheduleState, active_run: str | None, now_unix_ms: int
-) -> "Plan":
+) -> Plan:
     """Decide whether each ready time runs, waits, is skipped or is missed, oldest first."""
     # This comes first, so that an outage with thousands of missed times takes a single step.
     old_state = state

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from coord.client import ops
 from coord.errors import CoordError, Refused
-from coord.process.lazy_log import LazyLog
+from coord.process.event_log import EventLog
 from coord.protocol.requests import Compare, Txn, TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NothingToRetry, PipelineStillRunning
@@ -40,7 +40,7 @@ from coord.workers.timetable.intervals import (
 )
 from coord.workers.timetable.times import iso
 
-log = LazyLog("schedules")
+log = EventLog("schedules")
 
 
 class NotWaiting(Refused):
@@ -105,7 +105,7 @@ async def build_supersede_ops(
 
 def conditions_of(purge: Sequence[TxnOp]) -> list[Compare]:
     """Return the conditions that the dead job which `purge` deletes has not been retried."""
-    return [condition for step in purge if isinstance(step, Txn) for condition in step.compare]
+    return [*step.compare for step in purge if isinstance(step, Txn)]
 
 
 async def _has_succeeded(job_space: JobSpace, schedule: str, interval: Interval) -> bool:
@@ -161,7 +161,7 @@ async def find_children_blocking_backfill(
     if repeated_times:
         with if_permitted():
             by_due = await read_children_by_due(job_space, schedule)
-            children = [child for due in repeated_times for child in by_due.get(due, ())]
+            children = [*by_due.get(due, ()) for due in repeated_times]
             return await blocking_children(job_space, children)
     return []
 

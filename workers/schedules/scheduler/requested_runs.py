@@ -23,7 +23,7 @@ import msgspec
 
 from coord.client import ops
 from coord.errors import HistoryCompacted, MaybeDone, Misuse, NotDone, Refused, Unavailable
-from coord.process.lazy_log import LazyLog
+from coord.process.event_log import EventLog
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import Contended, NotLeader
@@ -79,7 +79,7 @@ KEPT_MS = 30_000  # the lifetime of a request, in case its program crashes
 _RUN = b"request."
 _STOP = b"stop."
 
-log = LazyLog("schedules")
+log = EventLog("schedules")
 
 
 class RunRequest(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -23,15 +23,15 @@ Without `again`, the last run of the scheduled time decides:
 
 from collections.abc import Mapping
 from enum import Enum, auto
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from attrs import field, frozen
 
 from coord.workers.schedules.scheduler.intervals import FAILED, IntervalState
 
-Selection: TypeAlias = Literal["failed", "missing", "outdated", "new input"]
-Steps: TypeAlias = Literal["none", "own", "other run", "unknown"]
-Elsewhere: TypeAlias = Literal["", "run manually", "moved", "rule edited"]
+Selection = Literal["failed", "missing", "outdated", "new input"]
+Steps = Literal["none", "own", "other run", "unknown"]
+Elsewhere = Literal["", "run manually", "moved", "rule edited"]
 
 UNFINISHED = frozenset({"waiting", "running"})
 

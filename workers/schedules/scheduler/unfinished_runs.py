@@ -16,7 +16,7 @@ from collections.abc import (
 from contextlib import suppress
 from functools import partial
 from operator import add
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 import msgspec
 from msgspec.structs import astuple
@@ -52,7 +52,7 @@ from coord.workers.timetable.intervals import read_fired
 LINE_JOBS = 64  # read at once from the line of an order key
 _UNFINISHED = frozenset({State.RUNNING, *WAITING})
 ALL_RUNS = 0
-Wanted: TypeAlias = Mapping[str, int]
+Wanted = Mapping[str, int]
 """For each schedule, the number of one run, ALL_RUNS, or `runs_up_to` a number."""
 
 
@@ -80,7 +80,7 @@ class StoppedRuns(msgspec.Struct, frozen=True):
     done: Annotated[int, Since(8, is_optional=True)] = 0
     stopped: Annotated[int, Since(8, is_optional=True)] = 0
 
-    def __add__(self, other: "StoppedRuns") -> "StoppedRuns":
+    def __add__(self, other: StoppedRuns) -> StoppedRuns:
         return StoppedRuns(*map(add, astuple(self), astuple(other), strict=False))
 
     @property
@@ -159,7 +159,7 @@ async def _find_spawning_runs(
 ) -> list[tuple[str, int, str]]:
     """Return the runs whose spawned jobs wait, and the `unfinished` ones, which may spawn."""
     found = await with_each([*names], partial(find_runs_with_waiting_jobs, job_space))
-    keys = [key for schedule_keys in found for key in schedule_keys]
+    keys = [*schedule_keys for schedule_keys in found]
     keys += [
         SpawnedBy(run_key(name, run.number, run.due_unix_ms))
         for name, runs in unfinished.items()

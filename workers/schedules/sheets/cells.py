@@ -9,12 +9,12 @@ import unicodedata
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import date, datetime, time
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from coord.durations import looks_like_months
 from coord.errors import Misuse
 
-DateOrder: TypeAlias = Literal["", "dmy", "mdy"]
+DateOrder = Literal["", "dmy", "mdy"]
 DAILY = "daily"
 WEEKDAYS = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat")
 _OTHER_WEEKDAYS = (

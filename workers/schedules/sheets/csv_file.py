@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from json import detect_encoding
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from attrs import Factory, frozen
 
@@ -19,7 +19,7 @@ from coord.errors import Misuse
 from coord.process.text_files import decode_text
 from coord.workers.functions.catalog import guess
 
-Separator: TypeAlias = Literal[",", ";"]
+Separator = Literal[",", ";"]
 ROWS_MAX = 50_000  # as many as one action takes
 COLUMNS_MAX = 256
 TITLE_ROWS_MAX = 50

@@ -35,7 +35,7 @@ def spell_as_declared(text: str, shape: object) -> str:
 def _allowed_texts(shape: object) -> set[str]:
     match shape:
         case ["union", *members]:
-            return {text for member in members for text in _allowed_texts(member)}
+            return {*_allowed_texts(member) for member in members}
         case ["literal", *values]:
             return {value for value in values if isinstance(value, str)}
     return set()

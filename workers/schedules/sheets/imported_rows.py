@@ -7,7 +7,7 @@ three-way merge, so the next import applies only what has changed in the file.
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from itertools import pairwise
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from attrs import frozen
 
@@ -18,7 +18,7 @@ from coord.workers.schedules.edits.history import Version
 from coord.workers.schedules.edits.kind import ScheduleKind
 from coord.workers.schedules.schedule import Edit, Schedule
 
-Choice: TypeAlias = Literal["current", "file"]
+Choice = Literal["current", "file"]
 """The side that wins where a row and the stored schedule disagree."""
 
 
@@ -162,7 +162,7 @@ def labels(names: Collection[str]) -> str:
     return ", ".join("day or time (cron)" if label == "cron" else label for label in found)
 
 
-_Step: TypeAlias = tuple[Schedule | None, Schedule | None]  # before and after an edit
+type _Step = tuple[Schedule | None, Schedule | None]  # before and after an edit
 
 
 def _reverts(kind: ScheduleKind, undo: _Step, edit: _Step) -> bool:

@@ -45,7 +45,7 @@ class Importer:
 
 
 PROGRAM = Importer()
-_BEFORE_CREATION = object()
+_BEFORE_CREATION = sentinel("_BEFORE_CREATION")
 
 
 @frozen

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from itertools import count
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from attrs import evolve, frozen
 
@@ -28,7 +28,7 @@ from coord.workers.schedules.sheets.workbook import is_workbook, read_workbook
 from coord.workers.timetable.times import next_due
 
 _EXAMPLE_CHARS = 80
-ReadOption: TypeAlias = Literal["sheet", "encoding", "dates"]
+ReadOption = Literal["sheet", "encoding", "dates"]
 
 
 @frozen

@@ -114,7 +114,7 @@ def date_order_of(rows: Iterable[Mapping[str, str]]) -> DateOrder:
     """Return the order of day and month that the date columns of some rows reveal, if any."""
     columns = (*DATE_COLUMNS, *_DATE_TIME_COLUMNS, "exclude")
     cells = (cell_text(row[column]) for row in rows for column in columns if row.get(column))
-    return date_order(day for cell in cells for day in _split_dates(cell))
+    return date_order(*_split_dates(cell) for cell in cells)
 
 
 def read_dates(text: str, order: DateOrder) -> list[str]:
@@ -228,7 +228,7 @@ def with_cells(
 
 def declared_functions(catalog: Catalog) -> set[str]:
     """Return the names of the functions that workers have published."""
-    return {name for release in catalog.published for name in release.functions}
+    return {*release.functions for release in catalog.published}
 
 
 def _check_required(function: str, args: Mapping[str, object], catalog: Catalog) -> None:
@@ -451,7 +451,7 @@ def _type_names(shape: object) -> set[str]:
     """Return the names of the types that a parameter takes; none if it takes any."""
     match shape:
         case ["union", *members]:
-            return {kind for member in members for kind in _type_names(member)}
+            return {*_type_names(member) for member in members}
         case ["literal", *values]:
             return {type(literal).__name__ for literal in values}
         case [str(kind), *_] | str(kind) if shape != ANY:

@@ -30,6 +30,8 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
 
+lazy from openpyxl.worksheet.cell_range import CellRange
+
 from coord.durations import exact_text
 from coord.errors import Misuse
 from coord.workers.schedules.sheets.cells import NumberCell, date_order
@@ -71,7 +73,7 @@ async def read_workbook(data: bytes, sheet: str = "") -> tuple[Table, list[str]]
         Misuse: the file is invalid or too large, the sheet is ambiguous, or openpyxl is missing.
     """
     try:
-        from openpyxl import load_workbook
+        from openpyxl import load_workbook  # noqa: PLC0415
     except ImportError:
         raise Misuse(
             "reading .xlsx needs the extra `console`; install it, or save the file as CSV UTF-8"
@@ -242,8 +244,6 @@ def _check_not_swapped(date_cells: list[Any], column: Iterable[str]) -> None:
 
 
 def _merged_ranges(sheet: Any) -> Iterator[Any]:
-    from openpyxl.worksheet.cell_range import CellRange
-
     # openpyxl lists them only when it loads all cells, which takes unbounded memory.
     with sheet._get_source() as source:
         for match in re.finditer(rb"<(?:\w+:)?mergeCell\s+ref=.([A-Z\d:]+)", source.read()):

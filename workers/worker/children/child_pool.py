@@ -23,9 +23,9 @@ from contextlib import contextmanager, suppress
 from itertools import islice, repeat
 from typing import Protocol
 
-import structlog
 from attrs import evolve
 
+from coord.process.event_log import EventLog
 from coord.process.mark_guard import MarkGuard
 from coord.process.usage import resident_bytes
 from coord.recipes.parts.timer import Timer
@@ -75,7 +75,7 @@ ASK_S = 5.0  # interval of checks whether a busy child still has its jobs
 RECYCLED = "its child process was recycled"
 _NOT_STOPPING = AttemptStop()
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class PoolOwner(Protocol):
@@ -293,7 +293,7 @@ class ChildPool:
 
     @property
     def _starts(self) -> list[asyncio.Task[None]]:
-        return [task for group in self._groups for task in group.starts]
+        return [*group.starts for group in self._groups]
 
     @property
     def _has_start_error(self) -> bool:
@@ -339,10 +339,8 @@ class ChildPool:
     @property
     def assigned(self) -> list[HeldJob]:
         """All jobs that were given to children and are not answered."""
-        assignments = (
-            assignment for child in self._children for assignment in child.assigned.values()
-        )
-        return [held for assignment in assignments for held in jobs_of(assignment)]
+        assignments = (*child.assigned.values() for child in self._children)
+        return [*jobs_of(assignment) for assignment in assignments]
 
     @property
     def running(self) -> int:
@@ -751,7 +749,7 @@ class ChildPool:
     def _notify_ended(self, answers: Sequence[Answer]) -> None:
         """Pass outcomes to the owner, expanding batch calls into their jobs."""
         if self.calls:
-            answers = [job_answer for answer in answers for job_answer in self._end_call(*answer)]
+            answers = [*self._end_call(*answer) for answer in answers]
         if self.owner is not None:
             self.owner.on_outcomes(answers)
 
@@ -838,7 +836,7 @@ class ChildPool:
             if isinstance(call, HeldCall):
                 call.stop_clocks()
                 self.calls.remove(call)
-        jobs = [held for assignment in assignments for held in jobs_of(assignment)]
+        jobs = [*jobs_of(assignment) for assignment in assignments]
         for held in jobs:
             held.reset_run()
         if jobs and self.owner is not None:

@@ -14,10 +14,10 @@ from contextlib import suppress
 from typing import Protocol, cast
 
 import msgspec
-import structlog
 
 from coord.client.concurrency.shield import outlasting
 from coord.process.echo import Echo
+from coord.process.event_log import EventLog
 from coord.process.mark_guard import MarkGuard
 from coord.process.parent_death import Guard
 from coord.process.process_table import is_cleaning_up
@@ -70,7 +70,7 @@ PAUSE_S = 0.001
 # Reading is paused only if the child has at least this many jobs to run in the meantime.
 PAUSE_JOBS_MIN = 32
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 # File descriptors of the child.
@@ -115,23 +115,23 @@ class ChildOwner(Protocol):
 
     mark_guard: MarkGuard
 
-    def on_loaded(self, child: "ChildProcess") -> None:
+    def on_loaded(self, child: ChildProcess) -> None:
         """The child has imported the application and reported its functions."""
         ...
 
-    def on_answered(self, child: "ChildProcess", answers: Sequence[Answer]) -> None:
+    def on_answered(self, child: ChildProcess, answers: Sequence[Answer]) -> None:
         """Attempts have ended, in this order."""
         ...
 
-    def on_lingering(self, child: "ChildProcess", held: HeldJob, report: Lingering) -> None:
+    def on_lingering(self, child: ChildProcess, held: HeldJob, report: Lingering) -> None:
         """An attempt has not succeeded, and the work that it has started is still running."""
         ...
 
-    def on_spoiled(self, child: "ChildProcess") -> None:
+    def on_spoiled(self, child: ChildProcess) -> None:
         """The child must get no more jobs."""
         ...
 
-    def on_idle(self, child: "ChildProcess") -> None:
+    def on_idle(self, child: ChildProcess) -> None:
         """The child has answered that no thread or program of it is working."""
         ...
 
@@ -155,11 +155,11 @@ class ChildOwner(Protocol):
         """Output of a job has arrived, which the worker had requested."""
         ...
 
-    def on_recalled(self, child: "ChildProcess", jobs: list[HeldJob]) -> None:
+    def on_recalled(self, child: ChildProcess, jobs: list[HeldJob]) -> None:
         """The child will not finish these jobs, for reasons unrelated to them."""
         ...
 
-    def on_died(self, child: "ChildProcess", jobs: list[HeldJob], cause: str) -> None:
+    def on_died(self, child: ChildProcess, jobs: list[HeldJob], cause: str) -> None:
         """The child has ended or was killed; `jobs` were neither answered nor recalled."""
         ...
 
@@ -235,7 +235,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         index: int = 0,
         is_candidate: bool = False,
         skips_hooks: bool = False,
-    ) -> "ChildProcess":
+    ) -> ChildProcess:
         """Start a child; `owner.on_loaded` is called once it has imported the application."""
         loop = asyncio.get_running_loop()
         _, protocol = await loop.subprocess_exec(

@@ -7,8 +7,7 @@ jobs wait for a process, and end after IDLE_S without a job, unless they have ba
 import asyncio
 import math
 
-import structlog
-
+from coord.process.event_log import EventLog
 from coord.process.memory_limits import available_bytes
 from coord.workers.child_protocol import AskIdle, Loaded
 from coord.workers.worker.children.child_group import ChildGroup
@@ -21,7 +20,7 @@ CHILD_BYTES_MIN = 32 << 20  # a fork soon copies some of what it shares
 IDLE_S = 300.0
 IDLE_CHECK_S = 30.0
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class Demand:

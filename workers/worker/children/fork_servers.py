@@ -12,9 +12,8 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from typing import ClassVar, Self, cast
 
-import structlog
-
 from coord.process.echo import Echo
+from coord.process.event_log import EventLog
 from coord.process.orphans import adopting_orphans, exit_code_of, is_live_child
 from coord.process.spare import run_in_spare
 from coord.process.terminal import escaped_for
@@ -27,7 +26,7 @@ FORK_S = 5.0  # for a template's answer; then it is given up
 Fork = tuple[int, asyncio.Future[int]]
 """The id of a process, and its exit code."""
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class ForkServer(asyncio.SubprocessProtocol, ABC):

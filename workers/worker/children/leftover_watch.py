@@ -4,9 +4,9 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Sequence
 
-import structlog
 from attrs import define
 
+from coord.process.event_log import EventLog
 from coord.workers.child_protocol import (
     Failed,
     Leftover,
@@ -26,7 +26,7 @@ from coord.workers.worker.settings import PoolSettings
 CHECK_S = 0.1
 DEFER_S_MAX = 300.0  # half of `stopper.RETIRE_S_MAX`, so that the child's last jobs can finish
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 @define

@@ -3,14 +3,13 @@
 from collections.abc import Iterable
 from enum import Enum
 
-import structlog
-
+from coord.process.event_log import EventLog
 from coord.workers.worker.held_job import HeldJob
 
 PROBE_S = 0.5
 SILENT_PROBES = 10  # without an answer; then not even the thread that answers them can run
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class LoopAction(Enum):

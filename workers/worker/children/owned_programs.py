@@ -16,12 +16,11 @@ have kept that program for later jobs.
 
 import signal
 
-import structlog
-
+from coord.process.event_log import EventLog
 from coord.process.mark_guard import MarkGuard
 from coord.process.process_table import Process, find_marked, kill_marked
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class OwnedPrograms:

@@ -11,8 +11,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 
-import structlog
-
+from coord.process.event_log import EventLog
 from coord.workers.errors import AppNotLoaded
 from coord.workers.worker.children.candidate import START_S_MAX, CandidatePool
 from coord.workers.worker.children.child_process import ChildProcess
@@ -27,7 +26,7 @@ RECHECK_S = 60.0  # after the code on disk did not import
 IMPORT_VALID_S = 10.0  # how long a successful check of the import is relied on
 RECYCLINGS_REPORTED = 3
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class Recycler:
@@ -144,7 +143,7 @@ class Recycler:
 
 def _can_interrupt_jobs(child: ChildProcess) -> bool:
     """Return whether all jobs of the shared child can be interrupted, and then run again."""
-    jobs = (held for assignment in child.assigned.values() for held in jobs_of(assignment))
+    jobs = (*jobs_of(assignment) for assignment in child.assigned.values())
     return all(
         held.may_restart and child.application.functions.get(held.job.name) != "thread"
         for held in jobs

@@ -18,8 +18,7 @@ import asyncio
 from collections.abc import Callable, Container, Iterator, Sequence
 from functools import partial
 
-import structlog
-
+from coord.process.event_log import EventLog
 from coord.workers.child_protocol import (
     Cancel,
     Interrupt,
@@ -36,7 +35,7 @@ from coord.workers.worker.settings import CLEANUP_S, PoolSettings
 RETIRE_S_MAX = 600.0  # how long a job that is to be killed waits for its neighbours
 STOPPED = "the worker stopped"
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class AttemptStopper:

@@ -8,8 +8,7 @@ stays for at most `--leftover-wait`.
 import asyncio
 from contextlib import nullcontext
 
-import structlog
-
+from coord.process.event_log import EventLog
 from coord.workers.worker.children.candidate import START_S_MAX, Candidate, CandidatePool
 from coord.workers.worker.children.child_process import ChildProcess
 from coord.workers.worker.children.launcher import Launcher
@@ -17,7 +16,7 @@ from coord.workers.worker.settings import PoolSettings
 
 PAUSE_S = 10.0
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class Successor:

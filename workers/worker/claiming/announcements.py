@@ -9,11 +9,10 @@ one watch, and all queues of a pattern share one.
 import asyncio
 from collections.abc import Callable
 
-import structlog
-
 from coord.client.concurrency.tasks import join
 from coord.client.retrying import keep_running, pause_before_retry
 from coord.errors import MaybeDone, Unavailable
+from coord.process.event_log import EventLog
 from coord.recipes.errors import session_ends
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
 from coord.workers.jobs.queries.queue_patterns import (
@@ -28,7 +27,7 @@ from coord.workers.worker.settings import WorkerSettings
 
 _WANTED = b"wanted"
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class Announcements:

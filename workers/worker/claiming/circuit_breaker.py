@@ -22,10 +22,10 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
-import structlog
 from attrs import Factory, define
 
 from coord.client.retrying import until_answered
+from coord.process.event_log import EventLog
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.fleet.functions import wanted_by
@@ -44,7 +44,7 @@ UNTESTED_S_MAX = 2 * 86_400.0  # after that failure; long enough for the next ni
 LEFT_MAX = 100  # jobs of a queue in one tick; then it is not claimed from until the next
 REMEMBERED_MAX = 1_000  # streaks, and offered jobs
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 @define

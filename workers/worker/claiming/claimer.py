@@ -11,11 +11,10 @@ from functools import partial
 from itertools import islice
 from typing import Protocol
 
-import structlog
-
 from coord.client.retrying import RETRY_S, pause_before_retry
 from coord.client.waiting_claim import open_claim
 from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
+from coord.process.event_log import EventLog
 from coord.protocol.limits import CLAIM_SOURCES_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Txn, TxnReply
@@ -37,7 +36,7 @@ LINGER_S = 0.01  # how long a claim after very short jobs waits to be sent with 
 SETTLE_S = 1.0  # how long a stopping worker waits to learn what its last claim has taken
 RECENT_MAX = 64  # queues of patterns that the registry names
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class ClaimerOwner(Protocol):

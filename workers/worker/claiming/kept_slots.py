@@ -7,10 +7,9 @@ would have taken it by then, and so one would run between each two urgent jobs.
 import asyncio
 from collections.abc import Callable, Coroutine
 
-import structlog
-
 from coord.client import ops
 from coord.errors import MaybeDone, Unavailable
+from coord.process.event_log import EventLog
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.waits import until_gone
 from coord.workers.jobs.keys import Places
@@ -19,7 +18,7 @@ from coord.workers.worker.held_job import HeldJob
 
 KEEP_S = 0.5  # the steward may be away, or give the limit to another job
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class KeptSlots:

@@ -52,7 +52,7 @@ async def reclaim(
         )
         if not returned_kvs:
             continue
-        limits = sorted({limit for held in returned_kvs if held.taken for limit in held.job.limits})
+        limits = sorted({*held.job.limits for held in returned_kvs if held.taken})
         rules = await until_answered(partial(read_rules, client, places, limits), _on_error)
         txn_ops = [
             _build_reclaim_txn(places, lease, held, kv, rules) for held, kv in returned_kvs.items()

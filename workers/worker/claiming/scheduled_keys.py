@@ -30,6 +30,9 @@ from coord.workers.jobs.states import ENDED
 from coord.workers.worker.held_job import Defer, HeldJob
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker.session_context import SessionContext
+lazy from coord.workers.functions.call import unique_hash, without_defaults
+lazy from coord.workers.functions.published import defaults_from, options_from
+lazy from coord.workers.functions.task_arguments import name_stored
 
 RECHECK_MS_MIN = 100
 RECHECK_MS_MAX = 10_000
@@ -99,11 +102,6 @@ async def _has_ended(context: SessionContext, job_id: JobId) -> bool:
 
 def _compute_key(context: SessionContext, held: HeldJob) -> str:
     """Return the hash that an enqueued call with this job's arguments would get; "" for none."""
-    # Imported here because they are slow to import, and most workers never need them.
-    from coord.workers.functions.call import unique_hash, without_defaults
-    from coord.workers.functions.published import defaults_from, options_from
-    from coord.workers.functions.task_arguments import name_stored
-
     job = held.job
     parameters = context.pool.known.functions.get(job.name)
     unique: Unique | None = options_from(parameters)[0].unique if parameters else None

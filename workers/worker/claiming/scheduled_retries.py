@@ -23,6 +23,9 @@ from coord.workers.jobs.run_info import run_of
 from coord.workers.worker.held_job import Defer, HeldJob
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker.session_context import SessionContext
+lazy from coord.workers.schedules.checks import decode_schedule
+lazy from coord.workers.schedules.keys import SchedulePlaces
+lazy from coord.workers.schedules.pauses.stops import is_paused
 
 RECHECK_MS = 60_000
 CLAIM_DELAY_MS = 600_000  # a retry may wait this long in a busy queue without counting as late
@@ -30,11 +33,6 @@ CLAIM_DELAY_MS = 600_000  # a retry may wait this long in a busy queue without c
 
 async def stop_if_unwanted(context: SessionContext, held: HeldJob) -> Defer | None:
     """Mark a scheduled retry as cancelled, or return the decision to postpone it, if necessary."""
-    # Imported here because they are slow to import, and most workers never need them.
-    from coord.workers.schedules.checks import decode_schedule
-    from coord.workers.schedules.keys import SchedulePlaces
-    from coord.workers.schedules.pauses.stops import is_paused
-
     job = held.job
     run = run_of(job)
     assert run is not None

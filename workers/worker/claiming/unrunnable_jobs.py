@@ -22,16 +22,15 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
-from typing import TypeVar
 
 import msgspec
-import structlog
 
 from coord.client import ops
 from coord.client.concurrency.shield import outlasting
 from coord.client.concurrency.tasks import join
 from coord.client.retrying import pause_before_retry, until_answered
 from coord.errors import MaybeDone, Unavailable
+from coord.process.event_log import EventLog
 from coord.protocol.limits import REPLY_BYTES_MIN
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply, TxnOp
@@ -68,11 +67,10 @@ from coord.workers.worker_registry import WorkerFunctions, read_worker_functions
 
 QUIET_S = 60.0  # after so long without a job of a kind, its announcement is deleted
 TAKEN_MAX = 64  # at once, unless they fill one call
-T = TypeVar("T")
 Take = Callable[[KeyValue, Wanted, bytes], None]
 """Receives a claimed job, what it needs, and the key to delete when its claim ends."""
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 # Decides about jobs that a worker cannot run: it lacks the function, or it has other parameters.
@@ -480,7 +478,7 @@ class LeftJobs:
             txn_ops = (*txn.ops, self._put_room_sign(wanted.kind))
             await self._call_with_retries(partial(self._client.txn, guards, txn_ops))
 
-    async def _call_with_retries(self, request: Callable[[], Awaitable[T]]) -> T:
+    async def _call_with_retries[T](self, request: Callable[[], Awaitable[T]]) -> T:
         """Return the result of `request`, retrying until the cluster answers.
 
         Raises:

@@ -15,13 +15,13 @@ from operator import not_
 from typing import Any, Protocol
 
 import msgspec
-import structlog
 from attrs import define, evolve
 from msgspec.structs import replace
 
 from coord.client.concurrency.tasks import join
 from coord.client.retrying import RETRY_S, pause_after
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
+from coord.process.event_log import EventLog
 from coord.protocol.expansion import expansion_bytes
 from coord.protocol.requests import Reply, Txn, TxnOp
 from coord.recipes.errors import SessionLost
@@ -83,7 +83,7 @@ SETTLEMENTS_MAX = 128  # in one transaction
 BATCH_BYTES_MAX = 512 * 1024
 KEPT_ADMISSION_MS = 1_000  # how long a left job may occupy its limits
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class CommitterOwner(Protocol):

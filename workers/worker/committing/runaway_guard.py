@@ -23,9 +23,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-import structlog
-
 from coord.errors import MaybeDone, Unavailable
+from coord.process.event_log import EventLog
 from coord.recipes.mirror import read_all
 from coord.workers.child_protocol import Spawned
 from coord.workers.flows.recorder import Held
@@ -44,7 +43,7 @@ from coord.workers.pipelines.spawns import fed_pages
 SHARE_MAX = 2  # of a quota; producers may fill it, and the jobs that they add need room to spawn
 EDGES_MAX = 10_000  # with a queue per tenant there can be more; those in use are soon learned again
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class _Kind(NamedTuple):
@@ -100,9 +99,7 @@ class RunawayGuard:
         frontier = self._spawns[kind]
         while frontier:
             descendants |= frontier
-            frontier = {
-                child for parent in frontier for child in self._spawns.get(parent, ())
-            } - descendants
+            frontier = {*self._spawns.get(parent, ()) for parent in frontier} - descendants
         return descendants
 
     async def run(self) -> None:

@@ -150,9 +150,7 @@ def settlement_result(reply: Reply, held: HeldJob) -> Settled:
 def is_woken(reply: Reply, held: HeldJob) -> bool:
     """Tell whether a job is still held, because a signal or cancellation kept it from waiting."""
     assert isinstance(reply, TxnReply)
-    kvs = (
-        kv for op_reply in reply.replies if isinstance(op_reply, RangeReply) for kv in op_reply.kvs
-    )
+    kvs = (*op_reply.kvs for op_reply in reply.replies if isinstance(op_reply, RangeReply))
     return any(claim_of(kv) == claim_of(held.kv) for kv in kvs)
 
 
@@ -174,9 +172,7 @@ def with_signals(places: Places, reply: Reply, held: HeldJob, decision: Decision
         return None
     prefix = FlowKeys(places, held.id).signals
     known_signals = set(decision.ending.unconsumed_signals)
-    kvs = (
-        kv for op_reply in reply.replies if isinstance(op_reply, RangeReply) for kv in op_reply.kvs
-    )
+    kvs = (*op_reply.kvs for op_reply in reply.replies if isinstance(op_reply, RangeReply))
     stored_signals = {signal_name(kv.key) for kv in kvs if kv.key.startswith(prefix)}
     if stored_signals <= known_signals:
         return None

@@ -4,7 +4,7 @@ import asyncio
 from functools import cache
 from types import ModuleType
 
-from coord.lazy_names import import_quickly
+from coord.process.quick_imports import import_quickly
 
 HEAD_START_S = 0.2  # for the first jobs, with which the import would compete for the CPU
 

@@ -18,10 +18,9 @@ import asyncio
 from collections.abc import Mapping
 from typing import Protocol
 
-import structlog
-
 from coord.client.capabilities import implements
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.protocol.requests import StatusReply
 from coord.recipes.parts.timer import SteadyTimer, Timer
 
@@ -29,7 +28,7 @@ CHECK_S = 60.0
 ASK_MS = 500.0  # workers start after the first comparison: do not wait long for a lost member
 _STEP_MS = 1_000  # rounded to whole seconds, so that the registry entry seldom changes
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class StatusClient(Protocol):

@@ -3,13 +3,12 @@
 import asyncio
 from collections.abc import Sized
 
-import structlog
-
+from coord.process.event_log import EventLog
 from coord.workers.worker.settings import SLOTS_MAX, WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
 from coord.workers.worker.telemetry import WorkerCounters
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class ExitRules:

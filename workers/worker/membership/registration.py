@@ -4,12 +4,12 @@ import asyncio
 from collections.abc import Callable
 
 import msgspec
-import structlog
 
 from coord.client import ops
 from coord.client.concurrency.beat import next_beat
 from coord.client.retrying import keep_running, until_answered
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused, Unavailable
+from coord.process.event_log import EventLog
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import SessionLost, session_ends
@@ -34,7 +34,7 @@ from coord.workers.worker_registry import (
 
 UPDATE_S = 1.0  # interval of checks whether the entry has changed
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class Registration:

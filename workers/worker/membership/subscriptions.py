@@ -3,11 +3,10 @@
 from collections.abc import Callable, Sequence
 from typing import Self
 
-import structlog
-
 from coord.client.concurrency.beat import next_beat
 from coord.client.concurrency.tasks import first_of
 from coord.errors import MaybeDone, Unavailable
+from coord.process.event_log import EventLog
 from coord.workers.events.subscription import Subscription, decode_subscription, subscribe_ops
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
@@ -17,7 +16,7 @@ from coord.workers.worker.running.job_requests import Requests
 # During a deploy, two releases may overwrite each other's subscription; the one that stays wins.
 RESTORE_S = 10.0
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class Subscriptions(Requests):

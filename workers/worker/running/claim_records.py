@@ -12,7 +12,6 @@ as an attempt.
 import asyncio
 from collections.abc import Callable, Sequence
 
-import structlog
 from attrs import Factory, define
 from msgspec.structs import replace
 
@@ -20,6 +19,7 @@ from coord.client import ops
 from coord.client.concurrency.beat import next_beat
 from coord.client.retrying import pause_before_retry
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
+from coord.process.event_log import EventLog
 from coord.protocol.requests import Txn, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.job import Job, decode_job, encode_job
@@ -33,7 +33,7 @@ REWRITE_BYTES_PER_S = 100_000  # of one job; a checkpoint writes its arguments a
 RECORDS_MAX = 128  # per transaction
 RECORDS_BYTES_MAX = 256 * 1024
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 @define

@@ -241,7 +241,7 @@ class Dispatcher:
         """Give calls to children; return whether there was room for all that may start."""
         calls = self._gatherer.calls
         now_unix_ms = self._timer.now_unix_ms()
-        for held in [held for call in calls for held in call.members]:
+        for held in [*call.members for call in calls]:
             if (early_decision := before_start(held, self._name, now_unix_ms)) is not None:
                 self._gatherer.remove(held)  # it has expired while it waited
                 self._settle(held, early_decision)

@@ -20,11 +20,10 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
-import structlog
-
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
 from coord.errors import MaybeDone, Unavailable
+from coord.process.event_log import EventLog
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
@@ -41,7 +40,7 @@ from coord.workers.worker.running.pending_batches import PendingBatch, PendingBa
 FRESH_MS = 250  # a batch older than this checks that its queue is not paused before it starts
 SIZES_MAX = 4096  # queues; a worker for a pattern meets any number of them
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class GathererOwner(Protocol):
@@ -301,11 +300,7 @@ class Gatherer:
         kinds = sorted(
             {wanted.kind for wanted in {held.taken[0] for held in batch.jobs if held.taken}}
         )
-        prefixes = [
-            prefix
-            for kind in kinds
-            for prefix in (queue_keys.left(kind), queue_keys.taken(kind) + worker)
-        ]
+        prefixes = [*(queue_keys.left(kind), queue_keys.taken(kind) + worker) for kind in kinds]
         count_ops = [ops.get(prefix, prefix=True, count_only=True) for prefix in prefixes]
         entry_count = sum(
             reply.count for reply in range_replies(await self._client.txn(success=count_ops))

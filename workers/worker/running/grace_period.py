@@ -3,9 +3,8 @@
 import asyncio
 from collections.abc import Coroutine, Sequence
 
-import structlog
-
 from coord.client.concurrency.tasks import first_of
+from coord.process.event_log import EventLog
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.settings import WorkerSettings
@@ -15,7 +14,7 @@ from coord.workers.worker_registry import JOBS_LISTED_MAX
 CHECK_S = 0.25
 REMINDER_S = 30.0
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 async def wait_for_jobs(

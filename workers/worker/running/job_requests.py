@@ -4,10 +4,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Self
 
-import structlog
-
 from coord.client.retrying import until_answered
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.workers.child_protocol import LogChunk
@@ -20,7 +19,7 @@ from coord.workers.worker.held_job import HeldJob
 ASK_S = 0.2  # interval of requests for one log
 FROM_START = -1
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class Requests:

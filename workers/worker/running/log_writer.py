@@ -9,12 +9,12 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 
-import structlog
 from attrs import frozen
 
 from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import CoordError, ErrorCode, Unavailable
+from coord.process.event_log import EventLog
 from coord.protocol.requests import Put
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
@@ -29,7 +29,7 @@ PENDING_BYTES_MAX = 64 * 1024 * 1024
 BATCH_PAGES_MAX = 64
 WARNING_INTERVAL_MS = 60_000
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 @frozen

@@ -18,11 +18,10 @@ import math
 from collections.abc import Callable
 from itertools import count
 
-import structlog
-
 from coord.client.concurrency.beat import next_beat
 from coord.client.retrying import until_answered
 from coord.client.session import Session
+from coord.process.event_log import EventLog
 from coord.recipes.parts.interfaces import KeptLease
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
 from coord.workers.jobs.interfaces import JobClient
@@ -39,7 +38,7 @@ RULES_S = 1.0  # interval of the search for limits whose rules are not known
 RULES_KEPT = 10  # cached rules are read again after this many intervals
 IN_DOUBT = "the cluster did not answer its worker"
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class OutageGuard:
@@ -106,7 +105,7 @@ class OutageGuard:
             return
         for turn in count(1):
             await next_beat(RULES_S)
-            names = {limit for held in self._pool.assigned for limit in held.job.limits}
+            names = {*held.job.limits for held in self._pool.assigned}
             cached_rules = self._is_exclusive_by_limit if turn % RULES_KEPT else {}
             unknown_limits = sorted(
                 name for name in names - cached_rules.keys() if not name.startswith(BUILT_IN_LIMITS)

@@ -9,10 +9,9 @@ import asyncio
 import itertools
 from collections.abc import Iterable
 
-import structlog
-
 from coord.client.retrying import pause_before_retry
 from coord.errors import MaybeDone, Unavailable
+from coord.process.event_log import EventLog
 from coord.recipes.parts.waits import until_set
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.transitions import report_start
@@ -20,7 +19,7 @@ from coord.workers.worker.held_job import HeldJob
 
 REPORTS_MAX = 64  # per transaction
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class StartReports:

@@ -11,13 +11,13 @@ from concurrent.futures import Future, wait
 from pathlib import Path
 
 import msgspec
-import structlog
 
 from coord.cli.demo.index import keys
 from coord.cli.demo.index.files import digest_of
 from coord.cli.demo.index.full_text import build_index
 from coord.cli.demo.index.keys import MergeRequest, Partial
 from coord.client import ops
+from coord.process.event_log import EventLog
 from coord.recipes.blobs import BlobStore
 from coord.recipes.build import Build, Built
 from coord.recipes.election import Leadership
@@ -28,7 +28,7 @@ from coord.recipes.progress import Reporter
 
 LOOK_AGAIN_S = 0.2  # how soon a waiting builder notices that it has been replaced
 
-log = structlog.get_logger("builder")
+log = EventLog("builder")
 
 
 def index_build(client: KeyStore, directory: Path) -> Build:

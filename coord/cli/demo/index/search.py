@@ -99,7 +99,7 @@ def _best_line(text: str, phrases: list[str]) -> tuple[int, str]:
     """Return the first line with the most phrases, or else with the most words of them."""
     best = (0, 0)
     where = (0, "")
-    words = {word for phrase in phrases for word in phrase.split()}
+    words = {*phrase.split() for phrase in phrases}
     for number, piece in _pieces(text):
         held = f" {words_of(piece)} "
         has = sum(f" {phrase} " in held for phrase in phrases)

@@ -51,7 +51,7 @@ class Build:
     @property
     def jobs(self) -> tuple[JobOutcome, ...]:
         """The endings of all its ended jobs."""
-        return tuple(outcome for stage in STAGES for outcome in self.endings[stage])
+        return tuple(*self.endings[stage] for stage in STAGES)
 
     @property
     def trouble(self) -> str:
@@ -93,7 +93,7 @@ class View:
     @property
     def jobs(self) -> tuple[JobOutcome, ...]:
         """The endings of all ended jobs of all builds."""
-        return tuple(outcome for build in self.builds for outcome in build.jobs)
+        return tuple(*build.jobs for build in self.builds)
 
     @property
     def retries(self) -> int:

@@ -110,7 +110,7 @@ async def diff(store: JobStore, form: Format, checks: bool, **given: Any) -> Non
     """
     async with using_catalog(store.client, store.places, checks=checks) as catalog:
         sources = await read_sources(ManifestStore(store, catalog), **given)
-    changes = [change for source in sources for change in source.changes]
+    changes = [*source.changes for source in sources]
     _print(changes, form, "{add} to add, {change} to change, {remove} to remove, {keep} unchanged")
     if any(change.action != "keep" or change.drift.conflicts for change in changes):
         raise click.exceptions.Exit(ExitCode.NOT_DONE)
@@ -177,7 +177,7 @@ def _print(changes: Sequence[Change], form: Format, summary: str) -> None:
         form,
         map(change_json, changes),
         lambda: [
-            (line for change in changes for line in change_lines(change)),
+            (*change_lines(change) for change in changes),
             summary.format_map(Counter[str](change.action for change in changes)),
         ],
         Table(("kind", "name", "action", "edits", "conflicts"), rows),

@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import cast
 
 import click
-import structlog
 
 from coord.cli.arguments import SECONDS
 from coord.cli.connection import cluster_options
 from coord.cli.jobs.parts.application import job_space_options
 from coord.cli.recipes.connection import connecting, run_until_signalled
 from coord.errors import NotDone
+from coord.process.event_log import EventLog
 from coord.workers.alerts.message import Origin
 from coord.workers.alerts.monitor import Monitor, MonitorSettings
 from coord.workers.alerts.receivers.base import Receiver
@@ -25,7 +25,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.worker.telemetry import configure_log
 
-log = structlog.get_logger("alerts")
+log = EventLog("alerts")
 
 
 @click.command(name="alerts")

@@ -21,6 +21,7 @@ from coord.workers.jobs.queries.error_groups import (
     with_messages,
 )
 from coord.workers.jobs.store import JobStore
+lazy from coord.workers.actions.jobs import ErrorGroupJobs, JobAction
 
 COLUMNS = ("id", "dead", "retrying", "suspended", "function", "error", "first", "last", "sample")
 
@@ -85,8 +86,6 @@ async def errors(
         elif group is not None and group.suspended:
             hint = f"its jobs are suspended, and `coord job show {group.sample}` says what to do"
         raise NotDone(f"no job is {adjective} with the error {chosen}; {hint}")
-    from coord.workers.actions.jobs import ErrorGroupJobs, JobAction  # slow to import
-
     action = JobAction("delete" if discard else "wake" if wake else "retry", only_dead=True)
     past = "deleted" if discard else "retried"
     selected = ErrorGroupJobs(store.job_space, action, chosen)

@@ -24,6 +24,8 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+lazy import termios  # Windows has neither
+lazy import tty
 
 import click
 from rich.console import Group
@@ -183,9 +185,6 @@ def _keys() -> Iterator[asyncio.Event]:
     if sys.platform == "win32" or not sys.stdin.isatty():
         yield left
         return
-    import termios  # Windows has neither
-    import tty
-
     keyboard = sys.stdin.fileno()
     before = termios.tcgetattr(keyboard)
     loop = asyncio.get_running_loop()

@@ -6,15 +6,13 @@ application's addresses. The console does not use the application's user, becaus
 its page.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import os
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, redirect_stdout
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from attrs import frozen
@@ -26,16 +24,14 @@ from coord.cli.jobs.parts.app_name import checked_app_name
 from coord.client.config.connection import split_warning
 from coord.client.config.settings import ENDPOINTS_VARIABLE
 from coord.client.ops import key_bytes
-from coord.lazy_names import import_permanently
+from coord.process.quick_imports import import_permanently
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.app.project import claim_space
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
-
-if TYPE_CHECKING:  # slow to import, and most commands need them only with -A
-    from coord.workers.app.app import App
-    from coord.workers.functions.catalog import Catalog
-    from coord.workers.reconcile.reconciler import Collected
+lazy from coord.workers.app.app import App
+lazy from coord.workers.functions.catalog import Catalog, read_catalog
+lazy from coord.workers.reconcile.reconciler import Collected, collecting
 
 _LOADED = "coord.application"
 check_option = click.option(
@@ -51,14 +47,12 @@ class LoadedApp:
     """An application, and the schedules, gates and limits that it declared when it was imported."""
 
     path: str
-    app: App
-    declared: Collected
+    app: "App"  # noqa: UP037  # stays lazy
+    declared: "Collected"  # noqa: UP037  # stays lazy
 
 
 def load(path: str) -> LoadedApp:
     """Import an application for a command, which must neither deploy it nor print its output."""
-    from coord.workers.reconcile.reconciler import collecting
-
     with collecting() as declared, redirect_stdout(sys.stderr):
         return LoadedApp(path, import_app(path), declared)
 
@@ -85,8 +79,6 @@ async def using_catalog(
     client: KeyStore, places: Places, *, checks: bool = True
 ) -> AsyncIterator[Catalog]:
     """Yield the declarations for the running command; afterwards, print their warnings."""
-    from coord.workers.functions.catalog import read_catalog
-
     loaded = named_app()
     catalog = await read_catalog(client, places, loaded.app if loaded else None, checks=checks)
     yield catalog

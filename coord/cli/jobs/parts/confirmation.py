@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -16,9 +16,7 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import STARTS_AGAIN
 from coord.workers.jobs.queries.undos import find_undone_jobs
 from coord.workers.jobs.role_fallback import if_permitted
-
-if TYPE_CHECKING:
-    from coord.workers.actions.jobs import Action
+lazy from coord.workers.actions.jobs import Action, JobAction, plan_for_ids
 
 REASON = click.option("--reason", required=True, help="Reason to record with your name.")
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
@@ -74,13 +72,11 @@ async def confirm_plan[T](
 
 
 async def confirm_for_jobs(
-    job_space: JobSpace, ids: Sequence[JobId], yes: bool, verb: "Action", **options: Any
+    job_space: JobSpace, ids: Sequence[JobId], yes: bool, verb: Action, **options: Any
 ) -> None:
     """Return once the plan of an action on these jobs is confirmed; see `JobAction`."""
     if yes:  # the plan would read every job again
         return
-    from coord.workers.actions.jobs import JobAction, plan_for_ids  # slow to import
-
     action = JobAction(verb, **options)
     await confirm_plan(job_space, lambda _: plan_for_ids(job_space, action, ids), return_plan, yes)
 

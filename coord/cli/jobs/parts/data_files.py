@@ -17,6 +17,7 @@ from typing import Any, NoReturn, Self
 
 import msgspec
 from attrs import frozen
+lazy import tomlkit
 
 from coord.cli.jobs.parts.data_lines import DataPath, line_of_fault
 from coord.cli.jobs.parts.yaml_text import parse_yaml, yaml_text
@@ -107,8 +108,6 @@ def _json_text(data: object) -> str:
 
 
 def _toml_text(data: dict[str, Any]) -> str:
-    import tomlkit  # its import is slow, and most commands only read
-
     return tomlkit.dumps(data)
 
 

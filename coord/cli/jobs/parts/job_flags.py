@@ -1,7 +1,7 @@
 """The command-line flags of job options, made from their table."""
 
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar, get_origin
+from typing import Any, get_origin
 
 import attrs
 import click
@@ -13,10 +13,8 @@ from coord.errors import Misuse
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.calls.options import OPTIONS, JobOptions
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-class SpanType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
+class SpanType(click.ParamType[int]):
     """A time in seconds, with decimals, converted to milliseconds; 0 removes it."""
 
     name = "seconds"
@@ -78,9 +76,9 @@ _COMPOUND = {
 """Options whose value `option_changes` puts together from several flags."""
 
 
-def job_flags(names: Iterable[str]) -> Callable[[F], F]:
+def job_flags[F: Callable[..., Any]](names: Iterable[str]) -> Callable[[F], F]:
     """Give a command the flags of some job options; one that is not given is None or empty."""
-    flags = [flag for name in names for flag in _COMPOUND.get(name) or _flags(name)]
+    flags = [*(_COMPOUND.get(name) or _flags(name)) for name in names]
 
     def add(command: F) -> F:
         for flag in reversed(flags):

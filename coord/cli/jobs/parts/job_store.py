@@ -46,7 +46,7 @@ async def _with_job_ids(store: JobStore, given: object) -> object:
     return await resolved(store.job_space, given) if isinstance(given, _RowId) else given
 
 
-class JobIdType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
+class JobIdType(click.ParamType[str]):
     """Any id of a job, for a command under `with_job_store`, which gets a JobId."""
 
     name = "job id"

@@ -25,6 +25,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import queue_of
 from coord.workers.limits.store import LimitStore
 from coord.workers.worker_registry import read_live_workers, read_worker_functions
+lazy from coord.workers.flows.foreseen_waits import signal_names
 
 _STRICT_HINT = "; the application is strict, so pass --no-known to use this name anyway"
 
@@ -75,8 +76,6 @@ def refuse_unknown_signal(status: JobStatus | None, name: str, *, only_known: bo
     """
     if not (only_known or _is_app_strict()) or status is None or status.job is None:
         return
-    from coord.workers.flows.foreseen_waits import signal_names  # which is slow to import
-
     app = loaded.app if (loaded := named_app()) else None
     # None skips the check. If the code is unavailable, only an explicit --known rejects a name.
     signals_in_code = set[str]() if only_known else None
@@ -90,9 +89,9 @@ def refuse_unknown_signal(status: JobStatus | None, name: str, *, only_known: bo
 async def known_queues(store: JobStore, name: str = "") -> set[str]:
     """Return the queues that have jobs or a live worker; also `name` if it fits a pattern."""
     workers = await read_live_workers(store.client, store.places)
-    known = {*await store.queues(), *(queue for worker in workers for queue in worker.queues)}
+    known = {*await store.queues(), *(*worker.queues for worker in workers)}
     # Every misspelt name fits "*".
-    patterns = {pattern for worker in workers for pattern in worker.queue_patterns} - {"*"}
+    patterns = {*worker.queue_patterns for worker in workers} - {"*"}
     return known | {name} if best_match(patterns, name) else known
 
 
@@ -135,12 +134,7 @@ async def warn_if_unrunnable(
     warning = f"no live worker runs queue {queue}"
     if serving:
         warning = f"no live worker of queue {queue} can run it: {reasons[serving[0].worker.name]}"
-        known = {
-            name
-            for live_worker in serving
-            if live_worker.known
-            for name in live_worker.known.functions
-        }
+        known = {*live_worker.known.functions for live_worker in serving if live_worker.known}
         similar = [name for name in difflib.get_close_matches(job.name, known) if name != job.name]
         warning += f"; similar names: {', '.join(similar)}" if similar else ""
     if (is_strict := _is_app_strict()) or only_known:

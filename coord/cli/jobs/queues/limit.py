@@ -183,7 +183,7 @@ async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
                 click.echo(reason.words)
 
     rows = [_status_json(status) for status in standings]
-    columns = tuple(dict.fromkeys(name for row in rows for name in row))
+    columns = tuple(dict.fromkeys(*row for row in rows))
     table = Table(columns, ([row.get(column, "") for column in columns] for row in rows))
     await read_and_print(form, rows, print_text, table)
 

@@ -39,6 +39,7 @@ from coord.workers.jobs.queries.queues import QueueView, views
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
+lazy from coord.workers.recovery.bulk_retry import replay_unseen
 
 COUNTED = (State.READY, State.RUNNING, State.LATER, State.PARKED, State.DEAD, State.DONE)
 COLUMNS = ("queue", *(state.label for state in COUNTED), "suspended", "limit", "closed by")
@@ -257,8 +258,6 @@ async def replay(
         await announce_restarts(store.job_space, wanted)
     else:
         await confirm_restarts(store.job_space, wanted, yes)
-    from coord.workers.recovery.bulk_retry import replay_unseen  # slow to import
-
     left = await for_all_possible(wanted, partial(replay_unseen, store, force=force))
     click.echo(f"replayed {len(wanted) - left} jobs of {name}")
     if left:

@@ -43,7 +43,7 @@ def _one_of(kind: type[Overlap] | type[CatchUp]) -> dict[str, Any]:
     }
 
 
-class _FixedInterval(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
+class _FixedInterval(click.ParamType[Any]):
     """A duration; the error for "2 weeks" points to --repeat."""
 
     name = SECONDS.name

@@ -15,7 +15,6 @@ from contextlib import suppress
 from functools import cached_property
 
 import msgspec
-import structlog
 
 from coord.auth.places import STAMP
 from coord.cli.exits import ExitCode
@@ -23,6 +22,7 @@ from coord.client.concurrency.beat import next_beat
 from coord.client.config.connection import Connection
 from coord.client.retrying import until_answered
 from coord.errors import CoordError, ErrorCode, Unavailable
+from coord.process.event_log import EventLog
 from coord.protocol.requests import SortOrder, SortTarget
 from coord.workers.child_protocol import DeclarationReport, Loaded, StoreDeclarations, StoreResult
 from coord.workers.declarations.owners import Owner
@@ -37,6 +37,9 @@ from coord.workers.reconcile.kind import all_records
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.worker import Worker
 from coord.workers.worker_registry import WorkerEntry
+lazy from coord.workers.functions.catalog import Catalog, read_catalog
+lazy from coord.workers.schedules.edits.input_checks import check_new_functions
+lazy from coord.workers.schedules.store import ScheduleStore
 
 GONE_TTLS = 3  # a newer release counts as gone after so many leases, so that it can restart
 LOOK_S = 2.0
@@ -51,7 +54,7 @@ _EXIT_CODES = {
 }
 _PAST_TENSES = {"add": "added", "change": "changed", "remove": "removed"}
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class TaggedWorker(Worker):
@@ -357,10 +360,6 @@ async def check_stored_gates(client: JobClient, places: Places, loaded: Loaded) 
     """
     if not any('"partition":' in parameters.options for parameters in loaded.parameters.values()):
         return
-    # Imported here because they are slow to import, and most workers never need them.
-    from coord.workers.functions.catalog import Catalog, read_catalog
-    from coord.workers.schedules.edits.input_checks import check_new_functions
-    from coord.workers.schedules.store import ScheduleStore
 
     async def check() -> None:
         old = await read_catalog(client, places)

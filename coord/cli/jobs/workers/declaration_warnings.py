@@ -1,9 +1,8 @@
 """Warns of an application's limits without a rule, and declarations without an effect."""
 
-import structlog
-
 from coord.client.concurrency.beat import next_beat
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.limits.store import LimitStore
@@ -11,7 +10,7 @@ from coord.workers.worker.children.child_pool import ChildPool
 
 LOOK_S = 2.0
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 async def warn_of_declarations(

@@ -5,6 +5,7 @@ import sys
 from contextlib import AbstractContextManager, nullcontext
 
 from coord.cli.jobs.workers.init_process import stay_as_init
+lazy from coord.process.spare import spare_for
 
 
 def fork_if_worker() -> AbstractContextManager[None]:
@@ -14,8 +15,6 @@ def fork_if_worker() -> AbstractContextManager[None]:
         return nullcontext()
     if os.getpid() == 1:
         stay_as_init()  # first, because the spare must be a child of the worker
-    from coord.process.spare import spare_for  # other commands do not need it
-
     return spare_for("coord.workers.child")
 
 

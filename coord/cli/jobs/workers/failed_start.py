@@ -7,13 +7,12 @@ import socket
 import sys
 from pathlib import Path
 
-import structlog
-
 from coord import aio
 from coord.client.config.connection import Connection
 from coord.client.config.settings import names_cluster
 from coord.client.ops import key_bytes
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.workers.doctor.import_failures import (
     ImportFailure,
     is_used_only_by_others,
@@ -22,6 +21,8 @@ from coord.workers.doctor.import_failures import (
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.worker.settings import WorkerSettings
+
+log = EventLog("workers")
 
 TIMEOUT_S = 3
 
@@ -55,7 +56,7 @@ async def report_failed_start(
             await record_import_failure(job_space, failure)
     except (CoordError, OSError) as error:
         why = str(error) or "the cluster did not answer"
-        structlog.get_logger("workers").warning("cannot report the failed start", why=why)
+        log.warning("cannot report the failed start", why=why)
 
 
 def remember_space(space: bytes) -> None:
@@ -64,7 +65,7 @@ def remember_space(space: bytes) -> None:
         if (file := _space_file()) and space != (_read_last_space() or SPACE_DEFAULT):
             file.write_bytes(space)
     except OSError as error:
-        structlog.get_logger("workers").warning("cannot save the job space", why=str(error))
+        log.warning("cannot save the job space", why=str(error))
 
 
 def _read_last_space() -> bytes:

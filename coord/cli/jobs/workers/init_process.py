@@ -10,6 +10,8 @@ import sys
 from contextlib import suppress
 from typing import NoReturn
 
+lazy from coord.process.spare import set_title
+
 
 def stay_as_init() -> None:
     """Return in a new process. This one, process 1, exits when that exits, with the same code."""
@@ -24,8 +26,6 @@ def stay_as_init() -> None:
 
 def _change_title() -> None:
     """Stop matching the worker's command line, or one `pkill` would signal the worker twice."""
-    from coord.process.spare import set_title  # other commands do not need it
-
     with suppress(OSError, ValueError):  # a sandbox may forbid this, and the worker must still run
         set_title(["coord.workers.init"], "worker-init")
 

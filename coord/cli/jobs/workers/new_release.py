@@ -21,10 +21,10 @@ from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from typing import Any, NamedTuple
 
 import click
-import structlog
 
 from coord.client.concurrency.tasks import unless
 from coord.errors import CoordError, MaybeDone, NotDone
+from coord.process.event_log import EventLog
 from coord.workers.errors import AppNotLoaded
 
 _CREDENTIALS = struct.Struct("iII")  # process, user and group; see unix(7)
@@ -36,7 +36,7 @@ _POSTPONED = (
 
 Switch = Callable[[Callable[[], None]], Awaitable[None]]
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class Result(NamedTuple):

@@ -14,11 +14,10 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import Any
 
-import structlog
-
 from coord import aio
 from coord.client.config.connection import Connection
 from coord.errors import Misuse
+from coord.process.event_log import EventLog
 from coord.workers.app.app import App
 from coord.workers.child.relay_description import hash_driver_environment
 from coord.workers.child_protocol import PlainDatabase, PlainOutbox, RelayDescription
@@ -33,7 +32,7 @@ from coord.workers.outbox.rows import TABLE, Table
 CHECK_S = 1.0
 END_S = 1.0  # a relay that takes longer is left behind, which receipts make safe
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class _DescribedApp(App):

@@ -9,16 +9,15 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-import structlog
-
 import coord
 from coord.client.concurrency.beat import next_beat
+from coord.process.event_log import EventLog
 
 POLL_S = 1.0
 _INSTALLED = frozenset({"site-packages", "dist-packages"})
 _SKIPPED = _INSTALLED | {".git", ".venv", "node_modules", "__pycache__"}
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 async def call_on_change(

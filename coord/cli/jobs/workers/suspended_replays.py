@@ -7,15 +7,14 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
-import structlog
-
 from coord.client.retrying import until_answered
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.workers.flows.suspensions import build_replay_txns, suspended_jobs
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.store import JobStore
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 async def replay_after_reloads(

@@ -2,13 +2,12 @@
 
 from collections.abc import Callable, Sequence
 
-import structlog
-
 from coord import aio
 from coord.cli.jobs.workers.worker_relay import WorkerRelay
 from coord.client import ops
 from coord.client.retrying import pause_before_retry
 from coord.errors import CoordError
+from coord.process.event_log import EventLog
 from coord.protocol.requests import RangeReply
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.queue_patterns import (
@@ -19,6 +18,8 @@ from coord.workers.jobs.queries.queue_patterns import (
 )
 from coord.workers.worker.settings import QUEUES_MAX
 from coord.workers.worker.shutdown import Shutdown, Urgency
+
+log = EventLog("workers")
 
 
 async def end_when_empty(
@@ -83,5 +84,5 @@ async def _until_empty(
             ) as watch:
                 await anext(watch)
         except CoordError as error:
-            structlog.get_logger("workers").warning("cannot count the jobs", error=str(error))
+            log.warning("cannot count the jobs", error=str(error))
             await pause_before_retry(error)

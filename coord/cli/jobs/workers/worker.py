@@ -27,6 +27,7 @@ from coord.workers.worker_registry import (
     send_command,
     send_slots,
 )
+lazy from coord.cli.jobs.workers.new_release import report_result
 
 
 @click.group(
@@ -167,8 +168,6 @@ async def reload(store: JobStore, names: Sequence[str], wait_ms: int) -> None:
     Example:
         coord worker reload box-4711
     """
-    from coord.cli.jobs.workers.new_release import report_result  # slow to import
-
     for name in names:
         key = store.places.reload_result(name)
         try:

@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-import structlog
 from attrs import evolve
 
 from coord import aio
@@ -43,6 +42,7 @@ from coord.client.config.credentials import Access
 from coord.client.config.settings import ReadFrom, names_cluster
 from coord.client.ops import key_bytes
 from coord.process.echo import end_if_unread
+from coord.process.event_log import EventLog
 from coord.process.parent_death import die_with_parent
 from coord.process.supervisor import Supervisor
 from coord.recipes.parts.timer import SteadyTimer
@@ -63,6 +63,9 @@ from coord.workers.worker.settings import (
 from coord.workers.worker.shutdown import Shutdown, Urgency, shut_down_on_signals
 from coord.workers.worker.telemetry import WorkerCounters, WorkerLog, configure_log
 from coord.workers.worker.worker import Worker
+lazy from coord.workers.monitoring.server import listen_for_http
+
+log = EventLog("workers")
 
 Beside = Callable[[Connection, Places, Shutdown], AbstractAsyncContextManager[object]]
 _UNKNOWN_QUEUES = ("*",)  # without -Q, until the application is imported
@@ -82,9 +85,10 @@ def run_worker(options: dict[str, Any], beside: Beside | None = None) -> int:
         stay_as_init()
     if sys.platform == "darwin":
         allow_many_connections()  # 256 files are too few for the pipes of many children
-    log = configure_log(options["log_level"], options["log_format"])
+    output = configure_log(options["log_level"], options["log_format"])
     if setting_sources := sources():
-        log.msg(_line(f"coord: settings from {setting_sources}"))  # which a full disk does not stop
+        # A full disk does not stop this line.
+        output.msg(_line(f"coord: settings from {setting_sources}"))
     if options["endpoints"]:
         # Child processes inherit it, so that jobs enqueue further jobs in the same cluster.
         os.environ["COORD_ENDPOINTS"] = options["endpoints"]
@@ -104,16 +108,16 @@ def run_worker(options: dict[str, Any], beside: Beside | None = None) -> int:
         serving["takes_declared_queues"] = not (options["queues"] or options["only_steward"])
         serving |= {"beside": beside, "applying": _declaration_options(options)}
         tally = run(
-            _work(settings, options["listen_http"], log, _relays(settings, options), **serving)
+            _work(settings, options["listen_http"], output, _relays(settings, options), **serving)
         )
-        log.msg(_line(_summary(settings.name, tally)))
+        output.msg(_line(_summary(settings.name, tally)))
     except AppNotLoaded as error:
         space = options["space"] or options["expect_space"]
         run(report_failed_start(serving["own"], settings, space, str(error)))
         verb = "start" if CHECKS_FAILED in str(error) else "import"
         raise click.UsageError(f"cannot {verb} the app {error}") from error
     finally:
-        log.finish()
+        output.finish()
     end_if_unread(ExitCode.OK)
     return ExitCode.OK
 
@@ -257,11 +261,11 @@ async def _work(
         worker_log.msg(_line(f"worker {settings.name}: {work}, on {cluster}"))
         _rarely_collect()
         if warning := split_warning(connection, pool.application.connection):
-            structlog.get_logger("workers").warning(warning)
+            log.warning(warning)
         takes_embedded_jobs = settings.queues and connection.endpoints is None
         file = pool.application.declared_in
         if takes_embedded_jobs and (shared := claim_space(places.space, file)):
-            structlog.get_logger("workers").warning(shared)
+            log.warning(shared)
         keeper = DeclarationKeeper(
             client,
             places,
@@ -380,9 +384,6 @@ async def _served(
     if not address:
         yield
         return
-    # Imported here, because most workers do not need the metrics library.
-    from coord.workers.monitoring.server import listen_for_http
-
     server = listen_for_http(address, worker, JobStore(client, settings.places))
     try:
         yield
@@ -409,7 +410,7 @@ async def _switch_release(
 
 def _restart(worker: Worker, relays: Sequence[WorkerRelay], has_reloaded: asyncio.Event) -> None:
     """Apply an edit during development, where old code must not run even if the new code fails."""
-    structlog.get_logger("workers").info("reloading the application")
+    log.info("reloading the application")
     worker.restart_children()
     has_reloaded.set()
     for relay in relays:

@@ -12,21 +12,22 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 import click
-import structlog
 
 from coord.client.concurrency.beat import next_beat
 from coord.client.config.connection import Connection
+from coord.process.event_log import EventLog
 from coord.workers.jobs.keys import Places
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.children.fork_servers import package_times
 from coord.workers.worker.children.forked_program import ForkedProgram
+lazy from coord.cli.jobs.workers.relay_threads import RelayThreads, describe_given_outbox
 
 RESTART_S = 5.0
 LOOK_S = 1.0
 NAMED = ""
 """In place of a database: all outboxes that the application names."""
 
-log = structlog.get_logger("workers")
+log = EventLog("workers")
 
 
 class WorkerRelay:
@@ -100,9 +101,6 @@ class WorkerRelay:
         # After an upgrade on disk, this process would import the modules of another version.
         if described is None or package_times() != self._packages:
             return False
-        # Imported here, because most workers have no relay.
-        from coord.cli.jobs.workers.relay_threads import RelayThreads, describe_given_outbox
-
         is_named = self._database == NAMED
         outboxes = (
             described.outboxes

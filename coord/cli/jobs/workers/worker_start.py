@@ -29,7 +29,7 @@ SECONDS_MAX = LEASE_TTL_MS_MAX // 1000
 _UNITS = {"K": 1024, "M": 1024**2, "G": 1024**3}
 
 
-class _Size(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
+class _Size(click.ParamType[int]):
     """A size in bytes: 300M, 2G."""
 
     name = "size"
@@ -44,7 +44,7 @@ class _Size(click.ParamType):  # type: ignore[type-arg]  # generic only in newer
         return int(digits) * _UNITS.get(unit, 1)
 
 
-class _Processes(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
+class _Processes(click.ParamType[int | str]):
     """A number of processes, or "auto"."""
 
     name = "processes"

@@ -34,7 +34,7 @@ def served(monkeypatch: pytest.MonkeyPatch) -> list[NodeConfig]:
         configs.append(config)
         return 0
 
-    monkeypatch.setattr("coord.node.serve.serve", run)
+    monkeypatch.setattr("coord.cli.nodes.serve.serve_node", run)
     return configs
 
 
@@ -110,7 +110,7 @@ def test_a_node_that_cannot_start_says_why_in_one_line(
     def run(config: NodeConfig, **_: object) -> int:
         raise error
 
-    monkeypatch.setattr("coord.node.serve.serve", run)
+    monkeypatch.setattr("coord.cli.nodes.serve.serve_node", run)
     result = coord_command("serve", *arguments(tmp_path))
     assert result.exit_code == exit_code
     assert "Traceback" not in result.stderr

@@ -5,7 +5,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from coord.backup import cluster_record
 from coord.cli.servers import readiness
 from coord.protocol.limits import MIB
 
@@ -24,8 +23,8 @@ def test_the_first_backup_of_a_larger_store_gets_more_time(
     monkeypatch, capsys, size_bytes, timeout_s, notice
 ):
     wait = Mock()
-    monkeypatch.setattr(cluster_record, "declare", Mock())
-    monkeypatch.setattr(cluster_record, "wait_until_saved", wait)
+    monkeypatch.setattr(readiness, "declare", Mock())
+    monkeypatch.setattr(readiness, "wait_until_saved", wait)
     client = SimpleNamespace(status=lambda: SimpleNamespace(disk_used_bytes=size_bytes))
 
     readiness._wait_for_backup(SimpleNamespace(backup_place="/backups"), client, "n1")

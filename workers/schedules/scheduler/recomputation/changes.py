@@ -104,9 +104,7 @@ class InputWatch:
     async def follow(self) -> None:
         """Collect changes until cancelled."""
         places = self._job_space.places
-        dated_prefixes = [
-            prefix for keys, _ in self._partitions for prefix in (keys.dates, keys.times)
-        ]
+        dated_prefixes = [*(keys.dates, keys.times) for keys, _ in self._partitions]
         dated_prefixes.append(places.day_signals(self._name))
         handlers = {prefix: partial(self._record_changed_date, prefix) for prefix in dated_prefixes}
         for name in sorted({self._name, *upstream_schedules(self._pipeline)}):

@@ -16,11 +16,11 @@ A run that was recomputed often backs off. It is not pending meanwhile, so the d
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 
-import structlog
 from attrs import define
 
 from coord.client.concurrency.tasks import first_of
 from coord.errors import ErrorCode, Misuse, Refused
+from coord.process.event_log import EventLog
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.waits import until_set
 from coord.workers.gates.run_reads import RuleVersions, RunHistory
@@ -48,7 +48,7 @@ DELAY_MS_MAX = 15 * 60_000  # for input that never becomes quiet
 CHECK_MS_MIN = 5_000  # between two checks, however much input arrives
 CHECK_MS_MAX = 30_000  # between two checks while a run is pending
 
-log = structlog.get_logger("schedules")
+log = EventLog("schedules")
 
 
 class Recomputer:
@@ -87,7 +87,7 @@ class Recomputer:
                 log.warning("recomputation is postponed", error=str(error))
                 await self._job_space.timer.until(self._job_space.timer.now_unix_ms() + QUIET_MS)
 
-    async def _check_forever(self, trackers: Mapping[str, "_Tracker"]) -> None:
+    async def _check_forever(self, trackers: Mapping[str, _Tracker]) -> None:
         """Check all trackers, upstream first, whenever input changes or a check is due."""
         timer = self._job_space.timer
         ordered_trackers = _link_upstream_first(trackers)
@@ -100,7 +100,7 @@ class Recomputer:
             await timer.until(timer.now_unix_ms() + CHECK_MS_MIN)
 
 
-def _link_upstream_first(trackers: Mapping[str, "_Tracker"]) -> list["_Tracker"]:
+def _link_upstream_first(trackers: Mapping[str, _Tracker]) -> list[_Tracker]:
     """Give each tracker its upstream trackers, and return all in dependency order."""
 
     def parents(name: str) -> list[str]:

@@ -162,7 +162,7 @@ class RecentRuns:
         # Without partitions, the jobs that a gate has counted may be those of another day.
         if any(gate.counted for gate in gates.values()):
             return None
-        tallies = [tally for gate in gates.values() for tally in gate.tallies.values()]
+        tallies = [*gate.tallies.values() for gate in gates.values()]
         other_reason = "the input of its gate has arrived"
         if is_declared:
             other_reason = "its stopped stage has declared item_key or repeat"

@@ -1,26 +1,29 @@
-"""Keeps structlog from slowing down the start of a process.
+"""The log of a worker, its steward and the sender of alerts: events with fields, through structlog.
 
-Importing structlog, which imports rich, takes a fifth of the start of a command or a child process.
+Code that a user's program calls logs with `logging` instead, which that program has configured.
 """
 
 import sys
 from functools import cached_property
 from typing import Any
 
-from coord.lazy_names import import_permanently
+lazy import structlog
+
+from coord.process.quick_imports import import_permanently
 
 
-class LazyLog:
-    """Stands for `structlog.get_logger(name)`, and imports structlog when it is first used."""
+class EventLog:
+    """A structlog logger that imports structlog when it first logs.
+
+    That import includes rich, and takes a fifth of the start of a command or a child process.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name
 
     @cached_property
     def _logger(self) -> Any:
-        import structlog
-
-        return structlog.get_logger(self._name)
+        return structlog.get_logger(self._name)  # noqa: TID251
 
     def __getattr__(self, method: str) -> Any:
         if method.startswith("_"):  # inspecting a module must not import anything

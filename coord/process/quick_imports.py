@@ -1,0 +1,32 @@
+"""Imports large modules without garbage collections, which would slow them and find nothing."""
+
+import gc
+import importlib
+import sys
+from types import ModuleType
+
+
+def import_quickly(name: str) -> ModuleType:
+    """Import a module of coord while the garbage collector is paused."""
+    if name in sys.modules or not gc.isenabled():
+        return importlib.import_module(name)
+    gc.disable()
+    try:
+        return importlib.import_module(name)
+    finally:
+        gc.enable()
+
+
+def import_permanently(name: str) -> ModuleType:
+    """Like `import_quickly`, but later collections also skip all objects that exist by then.
+
+    Only for the start of coord's own processes.
+    """
+    if name in sys.modules or not gc.isenabled():
+        return importlib.import_module(name)
+    gc.disable()
+    try:
+        return importlib.import_module(name)
+    finally:
+        gc.freeze()
+        gc.enable()
