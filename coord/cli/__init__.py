@@ -1,6 +1,6 @@
 """The command line. `commands` names every command and its module.
 
-main, commands, exits          the command `coord`, its table of subcommands, and exit codes
+main, commands                 the command `coord`, and its table of subcommands
 lazy_commands                  imports a command when it is used
 jobs/, dev, celery             the commands for jobs, workers, schedules and pipelines
 keys/, recipes/                keys and leases; locks, elections and item queues
@@ -12,7 +12,7 @@ connection, access             how commands connect and log in
 embedded_warning               warns when a command changes the embedded store
 arguments, moments             parameter types for keys, leases and times
 settings, settings_file        options from the environment and from a file
-output, rich_console           plain lines, JSON and tables
+output                         plain lines, JSON and tables
 option_help, etcdctl_aliases   lists common options first; etcdctl's command names
 """
 

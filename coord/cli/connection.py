@@ -20,7 +20,7 @@ import coord
 from coord.cli.access import access, access_options, endpoints_option
 from coord.cli.arguments import SECONDS
 from coord.cli.embedded_warning import warn_own_store
-from coord.cli.exits import ExitCode
+from coord.process.exit_codes import ExitCode
 
 Command = Callable[..., int | None]
 

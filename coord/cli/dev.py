@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from coord.cli.backups import embedded
-from coord.cli.jobs.workers.worker_process import cancel_task, run_worker
+from coord.cli.jobs.workers.worker_options import run_worker
 from coord.cli.jobs.workers.worker_start import start
 from coord.cli.nodes.console_process import ConsoleProcess, check_installed
 from coord.client.config.connection import Connection
@@ -18,6 +18,7 @@ from coord.client.config.embedded import place_of
 from coord.client.config.settings import ENDPOINTS_VARIABLE, NO_CREATE_VARIABLE
 from coord.errors import Misuse, Unavailable
 from coord.workers.jobs.keys import Places
+from coord.workers.service.worker_process import cancel_task
 from coord.workers.worker.shutdown import Shutdown, Urgency
 
 CONSOLE = ("127.0.0.1", 7480)

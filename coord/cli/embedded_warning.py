@@ -8,7 +8,7 @@ import os
 
 import click
 
-from coord.client.config.settings import ENDPOINTS_VARIABLE, embedded_home, endpoints_to_connect
+from coord.client.config.settings import ENDPOINTS_VARIABLE, endpoints_to_connect, own_store
 
 HELPER = "store-declarations"
 _READ_ONLY = frozenset(
@@ -46,8 +46,3 @@ def is_helper() -> bool:
     """Return whether a worker has started this command, and has said itself which store it uses."""
     context = click.get_current_context(silent=True)
     return context is not None and context.command.name == HELPER
-
-
-def own_store() -> str:
-    """Describe the store that is used without an endpoint."""
-    return f"the embedded store in {embedded_home(os.environ)}"

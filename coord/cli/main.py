@@ -17,10 +17,10 @@ import click
 
 from coord.cli.commands import COMMANDS as COMMANDS
 from coord.cli.commands import GROUPS
-from coord.cli.exits import HELP, ExitCode, exit_code
 from coord.cli.jobs.workers.early_fork import fork_if_worker
 from coord.cli.lazy_commands import import_command
 from coord.errors import CoordError
+from coord.process.exit_codes import HELP, ExitCode, exit_code
 from coord.process.terminal import escaped, escaping_output
 from coord.version import VERSION
 

@@ -21,7 +21,7 @@ lazy from rich.cells import cell_len
 
 from coord.process.terminal import escaped, escaped_for
 from coord.protocol.model import KeyValue
-lazy from coord.cli.rich_console import EscapingConsole
+lazy from coord.process.rich_console import EscapingConsole
 
 PIPED_WIDTH = 200  # width of a table if the output is not a terminal
 WRAPPED_WIDTH_MIN = 12  # of a column whose text is wrapped

@@ -24,8 +24,8 @@ from coord.workers.functions.arguments import Signature
 from coord.workers.functions.call import PackedArguments
 from coord.workers.functions.context import Context, Misfit
 from coord.workers.functions.hints import Hints, signature_of
-from coord.workers.functions.plain import to_plain
 from coord.workers.functions.task_arguments import PACKED, name_stored, split_stored
+from coord.workers.values.plain import to_plain
 
 _VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 _POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)

@@ -1,7 +1,7 @@
 """Converts the settings of a run to those of the in-memory network."""
 
-from coord.transport.memory import FaultRates
 from simulation.cluster.faults import Swarm
+from simulation.transport.memory import FaultRates
 
 STILL = FaultRates(delay_min_ms=0.2, delay_mean_ms=0.5)  # a network without faults
 

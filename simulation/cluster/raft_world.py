@@ -28,7 +28,6 @@ from coord.raft.messages import (
     Transfer,
 )
 from coord.raft.settings import RaftSettings, Restored
-from coord.transport.memory import MemoryNetwork
 from coord.wal.interfaces import SnapshotSaved
 from simulation.cluster.actors.nemesis import Nemesis
 from simulation.cluster.checks.invariants import RaftChecks
@@ -39,6 +38,7 @@ from simulation.cluster.machines.plain_disk import PlainMachine
 from simulation.cluster.network_faults import STILL, weather_of
 from simulation.cluster.schedule import Schedule, Trace
 from simulation.cluster.violation import Violation
+from simulation.transport.memory import MemoryNetwork
 
 _TICK_MS = 10.0
 _CLUSTER = 7

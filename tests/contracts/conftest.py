@@ -11,12 +11,12 @@ import pytest
 
 from coord.transport import zeromq_node, zmtp
 from coord.transport.base import ClientListener, Dialer, PeerTransport
-from coord.transport.memory import MemoryNetwork
 from coord.transport.node_transport import NodeTransport
 from coord.transport.settings import LinkSettings
 from coord.transport.zeromq_channel import ZmqDialer
 from coord.transport.zmtp_channel import ZmtpDialer
 from simulation.cluster.schedule import Schedule
+from simulation.transport.memory import MemoryNetwork
 from tests.transport.certificates import Authority
 from tests.waiting import TIMEOUT_S
 

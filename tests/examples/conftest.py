@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.cli.demo.index.processes import node_programs
+from coord.demo.processes import node_programs
 
 
 @pytest.fixture(scope="module")

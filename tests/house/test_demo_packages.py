@@ -7,17 +7,17 @@ import tomllib
 from importlib.metadata import packages_distributions
 from pathlib import Path
 
-from coord.cli.demo.index.app import BATCH_BYTES, BATCHES_MAX
-from coord.cli.demo.index.corpus import default_root, in_batches
-from coord.cli.demo.index.director import BATCHES_PER_WORKER_MIN, DemoSettings
-from coord.cli.demo.index.keys import Root
+from coord.demo.app import BATCH_BYTES, BATCHES_MAX
+from coord.demo.corpus import default_root, in_batches
+from coord.demo.director import BATCHES_PER_WORKER_MIN, DemoSettings
+from coord.demo.keys import Root
 
 ROOT = Path(__file__).resolve().parents[2]
 LINES = (ROOT / ".ci" / "demo-packages").read_text().splitlines()[1:]
 PROGRAMS = """
 import sys
 sys.modules.update(dict.fromkeys(sys.argv[1:]))  # importing one of these now fails
-import coord.cli.main, coord.cli.demo.command, coord.cli.demo.index.member
+import coord.cli.main, coord.cli.demo.command, coord.demo.member
 import coord.cli.nodes.serve, coord.node.serve, coord.workers.child.__main__
 """
 

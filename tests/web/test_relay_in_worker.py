@@ -14,8 +14,6 @@ import sqlalchemy
 from sqlalchemy.ext.asyncio import create_async_engine
 from structlog.testing import capture_logs
 
-from coord.cli.jobs.workers import relay_threads, worker_relay
-from coord.cli.jobs.workers.worker_process import cancel_task
 from coord.client.config.connection import Connection
 from coord.testing.local import in_loop
 from coord.workers import App, Outbox, Relay, Unique
@@ -24,6 +22,8 @@ from coord.workers.child_protocol import Loaded
 from coord.workers.jobs.operations.ids import wait_for_row_job
 from coord.workers.outbox.databases import execute
 from coord.workers.outbox.plain_databases import describe_database
+from coord.workers.service import relay_threads, worker_relay
+from coord.workers.service.worker_process import cancel_task
 from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]

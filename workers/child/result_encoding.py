@@ -5,10 +5,10 @@ import math
 import msgspec
 
 from coord.workers.child.exception_text import kind_of, message_of
-from coord.workers.functions.plain import to_checked_plain
 from coord.workers.jobs.fields.type_notes import warn_of_lost_types
 from coord.workers.jobs.job import NOT_INLINE, RESULT_BYTES_MAX, Job, is_json
 from coord.workers.pipelines.result_pages import Page, paginate
+from coord.workers.values.plain import to_checked_plain
 
 _PLAIN = (type(None), bool, int, str)
 _json = msgspec.json.Encoder()

@@ -25,7 +25,6 @@ from coord.workers.errors import (
     UnknownSchedule,
 )
 from coord.workers.functions.catalog import Catalog, read_catalog
-from coord.workers.functions.rounding import rounding_warning
 from coord.workers.jobs.fields.depth import (
     DOCUMENT_DEPTH_MAX,
     TOO_DEEP,
@@ -33,6 +32,7 @@ from coord.workers.jobs.fields.depth import (
 )
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.job import JobId
+from coord.workers.values.rounding import rounding_warning
 
 BODY_BYTES_MAX = 2_000_000
 IDLE_S = 15.0  # proxies usually end a response after 60 s without data

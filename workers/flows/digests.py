@@ -11,9 +11,9 @@ from uuid import UUID
 import msgspec
 
 from coord.workers.flows.source import short_hash
-from coord.workers.functions.classes import SCALARS
-from coord.workers.functions.plain import to_digest_form
-from coord.workers.functions.pydantic_types import is_of_pydantic, plain_form
+from coord.workers.values.classes import SCALARS
+from coord.workers.values.plain import to_digest_form
+from coord.workers.values.pydantic_types import is_of_pydantic, plain_form
 
 _pack = msgspec.msgpack.Encoder().encode
 

@@ -26,8 +26,8 @@ from typing import Any
 
 import msgspec
 
-from coord.workers.functions.classes import FACTORY, SCALARS, field_defaults, fields_of
-from coord.workers.functions.plain import to_digest_form
+from coord.workers.values.classes import FACTORY, SCALARS, field_defaults, fields_of
+from coord.workers.values.plain import to_digest_form
 
 Parts = dict[str, bytes]
 """The hashes of arguments by name. The variables that an inner function reads begin with READ."""

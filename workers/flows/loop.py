@@ -31,7 +31,7 @@ from coord.workers.flows.replay.calls import TaskCalls
 from coord.workers.flows.replay.effects import Effects
 from coord.workers.flows.replay.loops import OWN_CLASSES, Loops, OpenLoop
 from coord.workers.flows.source import calling_frame, line_text
-from coord.workers.functions.classes import SCALARS
+from coord.workers.values.classes import SCALARS
 
 
 class _Rounds[T]:

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from coord.workers.flows.digests import digest_of
-from coord.workers.functions.classes import SCALARS, field_names
+from coord.workers.values.classes import SCALARS, field_names
 
 
 class SortedSet(set[Any]):

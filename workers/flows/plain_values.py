@@ -5,9 +5,9 @@ from typing import Any
 import msgspec
 
 from coord.workers.flows.error_text import message_of
-from coord.workers.functions.classes import SCALARS
-from coord.workers.functions.plain import from_plain, to_plain
 from coord.workers.jobs.job import RESULT_BYTES_MAX
+from coord.workers.values.classes import SCALARS
+from coord.workers.values.plain import from_plain, to_plain
 
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder().decode

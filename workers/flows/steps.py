@@ -17,7 +17,7 @@ from coord.workers.functions.context import DurableContext
 from coord.workers.functions.foreign_tasks import is_job_function, job_type_of
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hints import Hints, signature_of
-from coord.workers.functions.qualified_names import qualified_name
+from coord.workers.values.qualified_names import qualified_name
 
 NAME_CHARS_MAX = 200
 _key_readers: set[str] = set()  # the functions of steps that have read `flow.key` in this process

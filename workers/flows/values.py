@@ -21,8 +21,9 @@ from coord.workers.flows.errors import StepFailed
 from coord.workers.flows.ordered_sets import with_stable_sets
 from coord.workers.flows.plain_values import BadValue, check_size, decode_value, pack_value
 from coord.workers.flows.records import Record
-from coord.workers.functions import http_values
-from coord.workers.functions.classes import (
+from coord.workers.functions.context import Retry
+from coord.workers.values import http_values
+from coord.workers.values.classes import (
     SCALARS,
     UNIONS,
     classes_in,
@@ -34,10 +35,8 @@ from coord.workers.functions.classes import (
     split,
     with_subclasses,
 )
-from coord.workers.functions.context import Retry
-from coord.workers.functions.hints import checkable
-from coord.workers.functions.plain import is_converted_type, to_plain
-from coord.workers.functions.qualified_names import qualified_name
+from coord.workers.values.plain import checkable, is_converted_type, to_plain
+from coord.workers.values.qualified_names import qualified_name
 
 ARGUMENTS_MAX = 10
 ARGUMENT_BYTES_MAX = 200

@@ -9,21 +9,10 @@ Declaring and running:
   context, log_fields  what a running job can use
   hooks, runnable      code around jobs, and a function ready to run within it
 
-Arguments and results:
-  arguments         checks and converts arguments
-  hints             resolves the type hints of a function
-  plain, json_form  convert values to plain form and back, and to JSON
-  pydantic_types    converts and validates the types of Pydantic
-  allowed_classes   the classes that an annotation allows
-  class_traits      whether creating an object of a class runs code
-  object_state      the attributes of an object that its plain form loses
-  note_writer       records the classes and unset fields of a value in a type note
-  note_reader       restores a value with its type note
-  classes           stores and restores the state of an object, without running its code
-  qualified_names   names a class or a function, and finds it again
-  former_classes    the earlier names of coord's own classes in journals
-  http_values       the httpx and Requests objects in a step's exception
-  rounding          numbers in requests and files that a float cannot hold
+Arguments and results, whose values `coord.workers.values` converts:
+  arguments  checks and converts arguments
+  hints      resolves the type hints of a function
+  json_form  converts what the API returns to JSON
 
 Calls and pipelines:
   call, stages      a call with its options, as a job or as part of a pipeline

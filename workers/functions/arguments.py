@@ -14,26 +14,9 @@ import msgspec
 
 from coord.errors import Misuse
 from coord.workers.errors import BadArguments
-from coord.workers.functions.allowed_classes import SCALARS, allowed_by, class_name
 from coord.workers.functions.call import Defaults, SetArguments
-from coord.workers.functions.class_traits import (
-    digest_of_annotation,
-    has_validators,
-    union_runs_code,
-)
 from coord.workers.functions.context import Context, body_here
 from coord.workers.functions.hints import FlowClass, Hints, signature_of
-from coord.workers.functions.note_reader import UNREAD, read_with_note
-from coord.workers.functions.note_writer import UNKNOWN, NoteWriter
-from coord.workers.functions.plain import (
-    decode_custom_type,
-    from_plain,
-    sort_sets,
-    to_checked_plain,
-    to_plain,
-)
-from coord.workers.functions.pydantic_types import validator_of
-from coord.workers.functions.rounding import leaves
 from coord.workers.jobs.fields.depth import (
     TOO_DEEP,
 )
@@ -46,6 +29,23 @@ from coord.workers.jobs.fields.type_notes import (
     warn_of_lost_types,
     with_argument_notes,
 )
+from coord.workers.values.allowed_classes import SCALARS, allowed_by, class_name
+from coord.workers.values.class_traits import (
+    digest_of_annotation,
+    has_validators,
+    union_runs_code,
+)
+from coord.workers.values.note_reader import UNREAD, read_with_note
+from coord.workers.values.note_writer import UNKNOWN, NoteWriter
+from coord.workers.values.plain import (
+    decode_custom_type,
+    from_plain,
+    sort_sets,
+    to_checked_plain,
+    to_plain,
+)
+from coord.workers.values.pydantic_types import validator_of
+from coord.workers.values.rounding import leaves
 
 log = logging.getLogger("coord.workers")
 _SCALAR_TYPES = frozenset({bool, int, float, str, bytes})

@@ -40,17 +40,17 @@ from coord.workers.codecs.chain import OUTPUT, RESULT, Codecs, run_without_block
 from coord.workers.codecs.sealing import unseal_async
 from coord.workers.codecs.type_notes import RESULT_NOTE, pad_note, unseal_note
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
-from coord.workers.functions.allowed_classes import allowed_by
 from coord.workers.functions.context import body_here, refuse_in_body, report_wait, waiting_for_jobs
 from coord.workers.functions.migration_hints import OF_HANDLE, missing_attribute
-from coord.workers.functions.note_reader import UNREAD, read_with_note
-from coord.workers.functions.note_writer import UNKNOWN, NoteWriter
-from coord.workers.functions.plain import from_plain, to_checked_plain
 from coord.workers.functions.timeouts import explain_timeout
 from coord.workers.jobs.fields.names import DEFAULT_STREAM
 from coord.workers.jobs.fields.type_notes import NotedValue, encode_note, without_sent_objects
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.states import State
+from coord.workers.values.allowed_classes import allowed_by
+from coord.workers.values.note_reader import UNREAD, read_with_note
+from coord.workers.values.note_writer import UNKNOWN, NoteWriter
+from coord.workers.values.plain import from_plain, to_checked_plain
 lazy from coord.recipes.progress import Progress
 lazy from coord.workers.functions.driven import driven
 lazy from coord.workers.functions.job_log import AttemptLog, LogReader

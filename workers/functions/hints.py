@@ -15,11 +15,8 @@ import typing
 from collections.abc import Callable
 from typing import Any
 
-import msgspec
-
 from coord.workers.functions.context import DurableContext
-from coord.workers.functions.plain import builtin_container_of
-from coord.workers.functions.pydantic_types import validator_of
+from coord.workers.values.plain import checkable
 
 log = logging.getLogger("coord.workers")
 FlowClass = Callable[[str], type[DurableContext]]
@@ -166,16 +163,3 @@ def _unwrap_function(function: Callable[..., object]) -> object:
     while isinstance(unwrapped, functools.partial):
         unwrapped = inspect.unwrap(unwrapped.func)
     return unwrapped if hasattr(unwrapped, "__globals__") else type(unwrapped).__call__
-
-
-def checkable(hint: Any) -> Any:
-    """Return `hint` if Pydantic or msgspec can check it; otherwise return Any."""
-    if validator_of(hint):
-        return hint
-    try:
-        msgspec.convert(None, builtin_container_of(hint) or hint)
-    except msgspec.ValidationError:
-        return hint
-    except TypeError, NameError:  # NameError: a field's type is imported only for type checkers
-        return Any
-    return hint

@@ -48,9 +48,7 @@ from coord.workers.functions.function import explain_forbidden_queue
 from coord.workers.functions.handle import decode_noted_result, restore_result_type
 from coord.workers.functions.hooks import Hooks, as_blocking, select_enqueue_hooks
 from coord.workers.functions.name_conflicts import explain_name_conflict
-from coord.workers.functions.plain import to_checked_plain
 from coord.workers.functions.published import with_declaration
-from coord.workers.functions.pydantic_types import validator_of
 from coord.workers.jobs.calls.options import JobOptions, options_like
 from coord.workers.jobs.fields.encoded import SEAL
 from coord.workers.jobs.fields.headers import MODULE
@@ -63,6 +61,8 @@ from coord.workers.jobs.fields.type_notes import (
 from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import OBJECT_JOURNAL_FORMAT, Job, JobId, own_args, type_notes_of
 from coord.workers.jobs.lifecycle.item_records import decode_record, outcome_of
+from coord.workers.values.plain import to_checked_plain
+from coord.workers.values.pydantic_types import validator_of
 lazy from coord.workers.jobs.store import JobStore
 lazy from coord.workers.pipelines.results import named_results, read_referenced_results
 

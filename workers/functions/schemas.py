@@ -23,9 +23,9 @@ from typing import Any
 import msgspec
 
 from coord.workers.functions.arguments import Signature
-from coord.workers.functions.plain import to_plain
-from coord.workers.functions.pydantic_types import validator_of
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets, is_quantity, mentions_secret
+from coord.workers.values.plain import to_plain
+from coord.workers.values.pydantic_types import validator_of
 
 Schema = dict[str, Any]
 UNCHECKED = "x-unchecked"

@@ -15,7 +15,7 @@ from uuid import UUID
 import msgspec
 from msgspec import inspect as info
 
-from coord.workers.functions.pydantic_types import validator_of
+from coord.workers.values.pydantic_types import validator_of
 
 ANY = "any"
 DEPTH_MAX = 4  # also ends recursive types

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from coord.errors import CoordError, Misuse
 from coord.workers.app.app import App
 from coord.workers.functions.call import unique_hash, without_defaults
-from coord.workers.functions.plain import to_plain
 from coord.workers.jobs.calls.checks import check_job
 from coord.workers.jobs.calls.isolation import shared_name
 from coord.workers.jobs.calls.new_job import NewJob
@@ -22,6 +21,7 @@ from coord.workers.jobs.job import Job, own_args
 from coord.workers.jobs.operations.ids import is_row_id
 from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.outbox.rows import decode_row, encode_row, keys_of
+from coord.workers.values.plain import to_plain
 
 FORMS_MAX = 256
 

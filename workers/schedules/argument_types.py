@@ -13,9 +13,6 @@ from msgspec.structs import replace
 from coord.workers.codecs.codec import Undecodable
 from coord.workers.codecs.type_notes import seal_note, unseal_note
 from coord.workers.functions.catalog import Catalog
-from coord.workers.functions.note_writer import UNKNOWN, NoteWriter
-from coord.workers.functions.object_state import is_plain_value
-from coord.workers.functions.plain import to_plain
 from coord.workers.jobs.fields.encoded import is_encoded, marks_of
 from coord.workers.jobs.fields.type_notes import (
     NOTE_HEADER,
@@ -29,6 +26,9 @@ from coord.workers.jobs.fields.type_notes import (
 )
 from coord.workers.jobs.job import Job, type_notes_of
 from coord.workers.reconcile.merge import same
+from coord.workers.values.note_writer import UNKNOWN, NoteWriter
+from coord.workers.values.object_state import is_plain_value
+from coord.workers.values.plain import to_plain
 
 _EDITED = (
     "was edited as JSON, so its annotation alone decides its class, and all its fields count as"

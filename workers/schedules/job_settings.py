@@ -17,7 +17,6 @@ from coord.workers.codecs.codec import Undecodable
 from coord.workers.codecs.type_notes import unseal_note
 from coord.workers.functions.call import Call, new_job
 from coord.workers.functions.catalog import Catalog
-from coord.workers.functions.plain import to_plain
 from coord.workers.jobs.calls.checks import PLAIN_BACKOFF
 from coord.workers.jobs.calls.options import STORED, JobOptions
 from coord.workers.jobs.calls.order import split_order, with_order, with_partition_order
@@ -36,6 +35,7 @@ from coord.workers.schedules.argument_types import merge_notes, select_fitting_n
 from coord.workers.schedules.checks import check_args_size
 from coord.workers.schedules.job_keys import with_key_headers
 from coord.workers.schedules.schedule import NO_JOB, Schedule
+from coord.workers.values.plain import to_plain
 
 _OPTIONS_STORED_IN_JOB = (*STORED, "group")
 JOB_OPTIONS = ("queue", "priority", "expires_after_ms", *_OPTIONS_STORED_IN_JOB, "order")

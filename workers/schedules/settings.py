@@ -18,7 +18,6 @@ from coord.errors import Misuse
 from coord.workers.codecs.params import encode_run_params
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.pipeline_data import pipeline_from
-from coord.workers.functions.plain import to_checked_plain
 from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF, PLAIN_BACKOFF
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.depth import (
@@ -46,6 +45,7 @@ from coord.workers.timetable.recurrence import parse_step, step_text
 from coord.workers.timetable.relative_time import relative_text
 from coord.workers.timetable.times import iso, parse_time
 from coord.workers.timetable.zones import zone_name
+from coord.workers.values.plain import to_checked_plain
 
 RULE_KINDS = ("cron", "every_ms", "repeat", "at")  # a schedule has exactly one of these
 WHEN = (*RULE_KINDS, "anchor", "start")

@@ -33,7 +33,6 @@ from coord.cli.backups.backup_source import (
 )
 from coord.cli.backups.restore_preview import print_preview
 from coord.cli.connection import Connector, cluster_options, with_client
-from coord.cli.exits import ExitCode
 from coord.cli.lazy_commands import LazyCommands
 from coord.cli.output import (
     Format,
@@ -46,6 +45,7 @@ from coord.errors import Corruption, MaybeDone, Misuse, Unavailable
 from coord.node.report import Report
 from coord.node.server.logging import echo, make_log, report_to
 from coord.process.clock import SystemClock
+from coord.process.exit_codes import ExitCode
 from coord.recipes.errors import StorageMisconfigured, StorageUnavailable
 from coord.server_setup.layout import Machine
 from coord.workers.jobs.fleet.holds import RESTORE, build_holds_read, describe_hold

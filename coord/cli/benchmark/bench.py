@@ -20,8 +20,8 @@ from coord.cli.benchmark.bench_ops import NEEDS_KEYS, fill
 from coord.cli.benchmark.bench_plan import LoadPlan, share_of, split_plan
 from coord.cli.benchmark.bench_processes import run_plans
 from coord.cli.benchmark.bench_report import Report, merge
-from coord.cli.exits import ExitCode
 from coord.cli.output import Format, Table, print_bytes, print_result, write_out
+from coord.process.exit_codes import ExitCode
 
 Command = Callable[..., Any]
 

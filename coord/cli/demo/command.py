@@ -5,7 +5,7 @@ import click
 from coord.cli.lazy_commands import LazyCommands
 
 _IN_OTHER_MODULES = {
-    "index": "index.command:index",
+    "index": "index_command:index",
     "search": "search_command:search",
     "texts": "texts_command:texts",
 }

@@ -5,11 +5,11 @@ from pathlib import Path
 import click
 import msgspec
 
-from coord.cli.demo.index.search import NoIndex, newest_index
-from coord.cli.demo.index.search import search as find
-from coord.cli.demo.index.words import phrases_of
-from coord.cli.exits import ExitCode
 from coord.cli.output import print_bytes, warn_cut
+from coord.demo.search import NoIndex, newest_index
+from coord.demo.search import search as find
+from coord.demo.words import phrases_of
+from coord.process.exit_codes import ExitCode
 
 
 @click.command(name="search", context_settings={"ignore_unknown_options": True})

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import click
 
-from coord.cli.demo.texts import PICTURE, TEXTS
+from coord.demo.texts import PICTURE, TEXTS
 
 
 @click.command(name="texts")

@@ -9,7 +9,7 @@ import click
 from rich.progress import BarColumn, MofNCompleteColumn, TaskID, TextColumn, TimeRemainingColumn
 from rich.progress import Progress as RichProgress
 
-from coord.cli.rich_console import EscapingConsole
+from coord.process.rich_console import EscapingConsole
 from coord.recipes.progress import Progress
 from coord.workers.jobs.states import State
 

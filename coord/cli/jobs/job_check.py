@@ -12,7 +12,6 @@ import click
 import msgspec
 lazy from rich.progress import BarColumn, Progress, TimeElapsedColumn
 
-from coord.cli.exits import ExitCode
 from coord.cli.jobs.parts.application import named_app
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import (
@@ -22,10 +21,11 @@ from coord.cli.output import (
     print_result,
     write_out,
 )
+from coord.process.exit_codes import ExitCode
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 lazy from coord.cli.jobs.waiting_work import Work, check_future_jobs, check_plain_jobs
-lazy from coord.cli.rich_console import EscapingConsole
+lazy from coord.process.rich_console import EscapingConsole
 lazy from coord.workers.flows.check import Forecast, check_jobs
 lazy from coord.workers.schedules.scheduler.beat_queues import is_beat_queue
 

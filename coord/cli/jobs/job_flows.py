@@ -20,11 +20,11 @@ from coord.cli.output import Format, print_result, write_out
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
 from coord.workers.flows.store import Choice, FlowStore
 from coord.workers.formatting.flow_text import describe_repeatable_steps
-from coord.workers.functions.rounding import rounding_warning
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.jobs.operations.signals import is_awaited, signal_warning
 from coord.workers.jobs.store import JobStore
+from coord.workers.values.rounding import rounding_warning
 lazy from coord.workers.actions.flows import plan_redo, plan_resolution
 lazy from coord.workers.flows.check import predict_suspension, resolve_checked
 

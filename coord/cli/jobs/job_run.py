@@ -13,9 +13,9 @@ from coord.cli.output import print_json
 from coord.errors import NotDone
 from coord.workers.errors import JobFailed
 from coord.workers.functions.catalog import Catalog
-from coord.workers.functions.plain import to_plain
 from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.job import plain_value
+from coord.workers.values.plain import to_plain
 lazy from coord.workers.testing.kit import Kit
 lazy from coord.workers.testing.kit_flows import NotDeterministic
 lazy from coord.workers.testing.kit_world import Stuck

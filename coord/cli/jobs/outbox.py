@@ -13,10 +13,10 @@ import click
 
 from coord.cli.access import access
 from coord.cli.connection import cluster_options
-from coord.cli.exits import ExitCode
 from coord.cli.jobs.parts.application import app_option
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import CoordError
+from coord.process.exit_codes import ExitCode
 from coord.process.parent_death import die_with_parent
 from coord.workers.app.app import App
 from coord.workers.app.load import load_app

@@ -4,12 +4,12 @@ import click
 
 import coord
 from coord.cli.connection import with_client
-from coord.cli.exits import ExitCode
 from coord.cli.lazy_commands import LazyCommands
 from coord.cli.members import invitation
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.doctor.clusters import reported_members
 from coord.errors import Unavailable
+from coord.process.exit_codes import ExitCode
 from coord.protocol.requests import MembersReply, MemberState, StatusReply
 
 _LEADER_MS = 3_000.0  # longer than nearly every election

@@ -10,12 +10,12 @@ import click
 
 import coord
 from coord.cli.connection import with_client
-from coord.cli.exits import ExitCode
 from coord.cli.output import Format, Table, print_note, print_result, write_out
 from coord.client.config.settings import endpoints_from
 from coord.doctor.links import SILENT_MS
 from coord.durations import span_text
 from coord.errors import CoordError, ErrorCode, Refused
+from coord.process.exit_codes import ExitCode
 from coord.protocol.member_warnings import member_warnings
 
 KEY = "health"  # it need not exist: only the answer matters

@@ -9,13 +9,13 @@ from typing import Any
 import attrs
 import click
 
-from coord.cli.exits import ExitCode
 from coord.cli.nodes.gateway_process import gateway_beside
 from coord.cli.nodes.node_options import tls_options, tuning_options
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import CoordError, Corruption, Misuse, Refused
 from coord.process.echo import end_if_unread
+from coord.process.exit_codes import ExitCode
 from coord.process.parent_death import die_with_parent
 from coord.transport.base import TransportError
 lazy import coord

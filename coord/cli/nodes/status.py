@@ -7,12 +7,12 @@ from click.core import ParameterSource
 
 import coord
 from coord.cli.connection import with_client
-from coord.cli.exits import ExitCode
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.doctor.catching_up import catch_up_text
 from coord.doctor.clusters import foreigners, own_cluster
 from coord.doctor.links import Links
 from coord.errors import CoordError
+from coord.process.exit_codes import ExitCode
 from coord.protocol.member_warnings import member_warnings
 from coord.protocol.requests import StatusReply
 

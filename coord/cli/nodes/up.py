@@ -11,7 +11,6 @@ import attrs
 import click
 
 from coord import aio
-from coord.cli.exits import ExitCode
 from coord.cli.nodes.console_process import PORT_OFFSET, ConsoleProcess, check_installed
 from coord.cli.nodes.member_access import NOT_LET_IN, access_to_members
 from coord.cli.nodes.node_options import tls_options, tuning_options
@@ -23,6 +22,7 @@ from coord.client.config.credentials import Access
 from coord.errors import CoordError, Misuse, Refused, Unavailable
 from coord.node.server.free_port import is_free
 from coord.process.echo import Echo, end_if_unread
+from coord.process.exit_codes import ExitCode
 
 POLL_S = 0.5  # interval at which the leader in the ready file is checked
 RESTART_S = 0.5  # pause before a restart, so that a permanent fault does not cause a busy loop

@@ -32,8 +32,8 @@ from typing import IO, Any
 import click
 lazy import psutil
 
-from coord.cli.exits import ExitCode
 from coord.cli.recipes.reaper import HEARD, NOT_EXECUTABLE, NOT_FOUND
+from coord.process.exit_codes import ExitCode
 from coord.process.exits import wait_for_exit
 from coord.process.parent_death import Guard
 from coord.process.terminal import escaped_for

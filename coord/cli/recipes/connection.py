@@ -19,7 +19,7 @@ from coord import aio
 from coord.cli.access import access
 from coord.cli.connection import cluster_options as cluster_options
 from coord.cli.embedded_warning import warn_own_store
-from coord.cli.exits import ExitCode
+from coord.process.exit_codes import ExitCode
 from coord.recipes.parts.interfaces import SessionStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]

@@ -14,7 +14,7 @@ from rich.text import Text
 
 from coord.cli.output import PIPED_WIDTH, Format, print_result, write_out
 from coord.cli.recipes.connection import with_aio_client
-from coord.cli.rich_console import EscapingConsole
+from coord.process.rich_console import EscapingConsole
 from coord.recipes.parts.interfaces import SessionStore
 from coord.recipes.progress import Board, Progress, rolled_up
 

@@ -11,11 +11,11 @@ from contextlib import suppress
 import click
 from attrs import define, field, frozen
 
-from coord.cli.exits import ExitCode
 from coord.cli.recipes.command_runner import Stage, lost
 from coord.cli.recipes.queue_gate import QueueGate
 from coord.cli.recipes.reaper import NOT_EXECUTABLE, NOT_FOUND
 from coord.errors import CoordError
+from coord.process.exit_codes import ExitCode
 from coord.recipes.consumer import Consumer
 from coord.recipes.errors import SessionLost, StaleClaim
 from coord.recipes.parts.interfaces import KeptLease, KeyStore

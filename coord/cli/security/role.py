@@ -11,7 +11,6 @@ from coord.auth.records import ROOT, Access, Permission, RoleRecipe
 from coord.cli.arguments import BYTES
 from coord.cli.connection import with_client
 from coord.cli.etcdctl_aliases import GroupWithOtherNames
-from coord.cli.exits import ExitCode
 from coord.cli.output import (
     Format,
     Table,
@@ -25,6 +24,7 @@ from coord.cli.security.near_names import near_names
 from coord.cli.security.ready_made_roles import add_ready_made, bind_queues, kinds
 from coord.client import ops
 from coord.client.auth import RoleInfo
+from coord.process.exit_codes import ExitCode
 lazy from coord.workers.roles import renewal as role_renewal
 lazy from coord.workers.roles.renewal import Renewal
 

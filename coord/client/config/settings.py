@@ -233,3 +233,8 @@ def _user_home(environment: Mapping[str, str]) -> Path:
             "this user has no home directory for the embedded store: set COORD_HOME or "
             "COORD_ENDPOINTS"
         ) from error
+
+
+def own_store() -> str:
+    """Describe the store that is used without an endpoint."""
+    return f"the embedded store in {embedded_home(os.environ)}"

@@ -15,13 +15,13 @@ from coord.client.client import Client
 from coord.client.config.settings import Settings
 from coord.errors import CoordError
 from coord.protocol.requests import DeleteRange, Put
-from coord.transport.memory import MemoryNetwork
 from simulation.cluster.actors.process import Process
 from simulation.cluster.actors.users import password_of, verifier_op
 from simulation.cluster.checks.lease_checks import SessionRecord
 from simulation.cluster.checks.watch_checks import WatchRecord
 from simulation.cluster.faults import Swarm
 from simulation.cluster.schedule import Schedule
+from simulation.transport.memory import MemoryNetwork
 
 _EVERYTHING = Permission(Access.READWRITE, b"", b"\0")
 _PLACES = (b"r/", b"l/", b"q/", b"c/", b"m/")

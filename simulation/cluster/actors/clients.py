@@ -21,7 +21,6 @@ from coord.protocol.frames import WatchCreate, WriteFrame
 from coord.protocol.model import Event
 from coord.protocol.requests import CloseWriter, LeaseGrantReply, Reply, TransferLeader
 from coord.transport.base import LinkEvent
-from coord.transport.memory import MemoryChannel, MemoryDialer, MemoryNetwork
 from simulation.cluster.actors.users import ITERATIONS, hashed, password_of
 from simulation.cluster.checks.history import Call, History
 from simulation.cluster.checks.lease_checks import SessionRecord
@@ -30,6 +29,7 @@ from simulation.cluster.faults import Swarm
 from simulation.cluster.schedule import Alarm, Schedule
 from simulation.cluster.violation import Violation
 from simulation.cluster.workload import PlannedRead, PlannedRequest, PlannedWrite, Workload
+from simulation.transport.memory import MemoryChannel, MemoryDialer, MemoryNetwork
 
 _TIMEOUTS_MS = (300.0, 1_000.0, 2_500.0)
 _BURST_MS = 40.0

@@ -9,7 +9,6 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from coord.transport.memory import MemoryNetwork
 from simulation.cluster.faults import (
     LEADER,
     ClientCut,
@@ -31,6 +30,7 @@ from simulation.cluster.faults import (
 )
 from simulation.cluster.machines.host import Host
 from simulation.cluster.schedule import Schedule
+from simulation.transport.memory import MemoryNetwork
 
 Strikers = Mapping[type, Callable[[Any, Any], None]]
 """By kind of fault: carries it out, given the fault and its host."""

@@ -14,7 +14,6 @@ from coord.client.client import Client
 from coord.client.config.settings import Settings
 from coord.errors import CoordError, ErrorCode
 from coord.node.membership.bootstrap import JoinOptions
-from coord.transport.memory import MemoryNetwork
 from simulation.cluster.actors.losses import Losses
 from simulation.cluster.actors.process import Process
 from simulation.cluster.faults import ChangeWish, MemberAction
@@ -23,6 +22,7 @@ from simulation.cluster.machines.member_host import SECOND_CLUSTER, MemberHost
 from simulation.cluster.schedule import Schedule
 from simulation.cluster.violation import Violation
 from simulation.cluster.virtual_loop import pause
+from simulation.transport.memory import MemoryNetwork
 
 TOKEN = "sim"
 _ASK_MS = 1_000.0

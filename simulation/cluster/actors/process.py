@@ -15,10 +15,10 @@ from coord.client.config.settings import Settings
 from coord.client.sans_io.leases import KeptLease
 from coord.client.session import Session
 from coord.transport.base import LinkEvent
-from coord.transport.memory import MemoryChannel, MemoryDialer, MemoryNetwork
 from simulation.cluster.actors.loop_process import LoopProcess
 from simulation.cluster.checks.lease_checks import SessionRecord
 from simulation.cluster.schedule import Schedule
+from simulation.transport.memory import MemoryChannel, MemoryDialer, MemoryNetwork
 
 Main = Callable[[Client], Awaitable[None]]
 

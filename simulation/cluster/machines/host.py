@@ -13,7 +13,6 @@ import attrs
 
 from coord.raft.core import RaftCore
 from coord.raft.messages import Membership
-from coord.transport.memory import MemoryNetwork
 from coord.wal.interfaces import Storage
 from simulation.cluster.checks.invariants import RaftChecks
 from simulation.cluster.machines.taps import (
@@ -25,6 +24,7 @@ from simulation.cluster.machines.taps import (
     TappedStorage,
 )
 from simulation.cluster.schedule import Alarm, Schedule
+from simulation.transport.memory import MemoryNetwork
 
 _RESTART_MS = 50.0  # delay before a supervisor restarts a dead process
 _TURN_MS = 0.1  # minimum time between two iterations of a node, in which messages collect

@@ -19,7 +19,6 @@ from coord.node.data_folder.restore import write_seed
 from coord.node.driver import Node
 from coord.protocol.model import KeyValue
 from coord.store.snapshots import restart
-from coord.transport.memory import MemoryNetwork
 from simulation.cluster.actors.operator import TOKEN
 from simulation.cluster.actors.process import Process
 from simulation.cluster.checks.lease_checks import SessionRecord
@@ -32,6 +31,7 @@ from simulation.cluster.scenarios.short_runs import draw_short_swarm, with_fault
 from simulation.cluster.schedule import Schedule, Trace
 from simulation.cluster.violation import Violation
 from simulation.cluster.world import Application, World, all_keys
+from simulation.transport.memory import MemoryNetwork
 
 Keys = dict[bytes, KeyValue]
 _PREFIX = b"k/"

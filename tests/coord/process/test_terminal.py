@@ -9,8 +9,8 @@ from rich.text import Text
 
 from coord.cli.main import CommandLine
 from coord.cli.output import print_bytes, print_table
-from coord.cli.rich_console import EscapingConsole
 from coord.process.echo import Echo
+from coord.process.rich_console import EscapingConsole
 from coord.process.terminal import clear_screen
 from coord.workers.worker.telemetry import WorkerLog
 

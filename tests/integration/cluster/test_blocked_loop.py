@@ -147,7 +147,7 @@ async def test_a_presence_ends_with_a_loop_that_hangs(endpoints) -> None:
 
 @in_loop
 async def test_a_worker_whose_loop_hangs_loses_its_lease(endpoints) -> None:
-    crew = PoolSettings("coord.cli.demo.index.app:app")
+    crew = PoolSettings("coord.demo.app:app")
     settings = WorkerSettings(name="w1", crew=crew, ttl_ms=TTL_MS, places=Places())
     async with aio.connect(endpoints) as client:
         worker = Worker(client, settings)

@@ -9,10 +9,10 @@ import pytest
 import coord
 from coord import aio
 from coord.auth.records import Access, Permission
-from coord.cli.demo.index import director, processes
-from coord.cli.demo.index.display import make_display
-from coord.cli.demo.index.keys import PUBLISHED, Root
-from coord.cli.demo.index.summary import Summary
+from coord.demo import director, processes
+from coord.demo.display import make_display
+from coord.demo.keys import PUBLISHED, Root
+from coord.demo.summary import Summary
 from coord.protocol.requests import Txn
 from simulation.cluster.actors.users import apply_change, user_ops, users_on
 from tests.transport.certificates import Authority, authority

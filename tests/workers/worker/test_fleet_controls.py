@@ -7,9 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from coord.cli.jobs.workers.until_empty import end_when_empty
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import Job, JobStore, State
+from coord.workers.service.until_empty import end_when_empty
 from coord.workers.testing.running_worker import shows, working
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency

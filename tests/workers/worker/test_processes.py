@@ -17,8 +17,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 import coord
-from coord.cli.exits import ExitCode
 from coord.cli.main import main
+from coord.process.exit_codes import ExitCode
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Flow
 from coord.workers.jobs.job import Job, JobOutcome, decode_outcome, encode_job

@@ -63,8 +63,6 @@ from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import calling_line
 from coord.workers.flows.values import type_by_fields
 from coord.workers.functions.arguments import Signature
-from coord.workers.functions.classes import SCALARS
-from coord.workers.functions.object_state import is_plain_value
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.fields.encoded import is_marked
@@ -81,6 +79,8 @@ from coord.workers.jobs.job import (
 from coord.workers.jobs.lifecycle.durable import DEAD_OUTCOME, NOTES
 from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.jobs.states import State
+from coord.workers.values.classes import SCALARS
+from coord.workers.values.object_state import is_plain_value
 
 CHILDREN_AT_ONCE = 1_000  # per record of their ids, and per request for their outcomes
 _OLD_WORKER = "a worker below format level 8 could replay the durable function"

@@ -35,8 +35,8 @@ from coord.workers.flows.replay.matching import (
     is_same_function,
 )
 from coord.workers.flows.source import short_hash
-from coord.workers.functions.qualified_names import find_loaded
 from coord.workers.jobs.job import JOURNAL_FORMAT
+from coord.workers.values.qualified_names import find_loaded
 
 ARGUMENTS = "has different arguments from the recorded"
 _IDLE = (Kind.NOW, Kind.TIMEOUT)  # calls that do no work themselves

@@ -24,9 +24,9 @@ from coord.workers.flows.replay.compensation import Compensation
 from coord.workers.flows.replay.divergence import Divergence
 from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Wait
 from coord.workers.flows.replay.run import Checked, Run
-from coord.workers.functions.classes import field_names
 from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.lifecycle.durable import RECORDS
+from coord.workers.values.classes import field_names
 
 T = TypeVar("T")
 OWN_CLASSES: Any = T  # as a type, a TypeVar keeps the classes of any value

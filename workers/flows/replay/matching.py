@@ -25,7 +25,7 @@ from coord.workers.flows.journal import Journal
 from coord.workers.flows.records import DETACHED, RETIRED, Kind, Record, Status
 from coord.workers.flows.replay import legacy
 from coord.workers.flows.replay.calls import Call, Identity, TaskCalls
-from coord.workers.functions.qualified_names import find_loaded
+from coord.workers.values.qualified_names import find_loaded
 
 TIMED = (Kind.SLEEP, Kind.SIGNAL, Kind.FIRST, Kind.TIMEOUT)
 _INSERTED = 2**-20  # the distance of an inserted call from the one before it

@@ -80,7 +80,6 @@ from coord.workers.flows.source import (
 )
 from coord.workers.flows.values import UNREADABLE_VALUE, Values
 from coord.workers.functions.context import Declaration, Link, NoRetry, Snooze, Suspension
-from coord.workers.functions.hints import checkable
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.fields.type_notes import SENT_OBJECTS_LEVEL
@@ -92,6 +91,7 @@ from coord.workers.jobs.job import (
 )
 from coord.workers.jobs.lifecycle.durable import Mark, mark_of
 from coord.workers.jobs.states import State
+from coord.workers.values.plain import checkable
 
 LINGER_MS = 1_000
 STORAGE_AGAIN_MS = 2_000

@@ -19,9 +19,9 @@ from coord.workers.flows.replay.effects import Effects, Race
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.values import UNREADABLE_VALUE, Values
 from coord.workers.functions.arguments import runs_code
-from coord.workers.functions.note_reader import UNREAD, read_with_note
 from coord.workers.jobs.fields.type_notes import warn_of_lost_types
 from coord.workers.jobs.lifecycle.durable import SentSignal, decode_signal
+from coord.workers.values.note_reader import UNREAD, read_with_note
 
 
 @frozen

@@ -67,11 +67,11 @@ from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import callers, calling_frame, is_library
 from coord.workers.flows.steps import Step
 from coord.workers.flows.values import can_be_kept
-from coord.workers.functions.classes import SCALARS
 from coord.workers.functions.context import NoRetry, Retry, Snooze
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import Attempt, Job, wait_ms
 from coord.workers.jobs.lifecycle import retry_time
+from coord.workers.values.classes import SCALARS
 
 LARGE_VALUE_BYTES = 1000 * 1024  # a record with such a value has no room for details
 RATE_HOLD_MS = 2_000  # how long a retry under a rate waits for the other steps of its run to end

@@ -7,7 +7,6 @@ from typing import Any
 
 import click
 
-from coord.cli.exits import ExitCode
 from coord.cli.jobs.declarations.apply_source import read_sources
 from coord.cli.jobs.parts.application import check_option, using_catalog
 from coord.cli.jobs.parts.confirmation import YES, confirm, write_file
@@ -16,6 +15,7 @@ from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.jobs.parts.schedule_store import signed
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import NotDone
+from coord.process.exit_codes import ExitCode
 from coord.workers.declarations.document import manifest_as_data
 from coord.workers.declarations.store import ManifestStore
 from coord.workers.formatting.change_text import change_json, change_lines

@@ -6,13 +6,13 @@ import attrs
 import click
 
 from coord.celery.overview import celery_holds
-from coord.cli.exits import ExitCode
 from coord.cli.jobs.declarations.apply_source import of_application
 from coord.cli.jobs.parts.application import named_app
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.doctor.finding import Finding, Severity, Subject, see, warning
 from coord.errors import CoordError, NotDone
+from coord.process.exit_codes import ExitCode
 from coord.workers.declarations.store import ManifestStore
 from coord.workers.doctor.facts import Facts, find_facts, with_failures
 from coord.workers.doctor.findings import findings, is_healthy

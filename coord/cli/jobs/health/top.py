@@ -36,9 +36,9 @@ from rich.text import Text
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import PIPED_WIDTH, Format, read_and_print, write_out
-from coord.cli.rich_console import EscapingConsole
 from coord.client.concurrency.tasks import first_of
 from coord.errors import CoordError, ErrorCode
+from coord.process.rich_console import EscapingConsole
 from coord.recipes.parts.interfaces import Following, next_batch
 from coord.workers.formatting.job_text import when
 from coord.workers.jobs.store import JobStore

@@ -7,7 +7,7 @@ import click
 from coord.cli.jobs.parts.application import named_codecs
 from coord.cli.jobs.parts.job_options import guess, split_pairs
 from coord.workers.codecs.params import decode_run_params
-from coord.workers.functions.rounding import rounding_warning
+from coord.workers.values.rounding import rounding_warning
 
 param_option = click.option(
     "--param",

@@ -11,8 +11,8 @@ from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.jobs.parts.redraw import APART_S, watch_option
 from coord.cli.output import Format, print_result, write_out
-from coord.cli.rich_console import EscapingConsole
 from coord.errors import ErrorCode, Unavailable
+from coord.process.rich_console import EscapingConsole
 from coord.process.terminal import clear_screen
 from coord.workers.errors import PipelineFailed
 from coord.workers.formatting.pipeline_text import (

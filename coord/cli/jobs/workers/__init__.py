@@ -1,14 +1,7 @@
-"""`coord worker`: runs, lists and stops workers.
+"""`coord worker`: runs, lists and stops workers. Their process is in `coord.workers.service`.
 
-worker, worker_start                    the group, and `coord worker start`
-worker_process                          sets up and runs a worker from those options
-early_fork                              lets a worker and its children share one import
-declaration_keeper, store_declarations  store what the application declares
-worker_relay, relay_threads             the relay of a worker, in a process or on threads
-init_process                            process 1 of a container
-failed_start                            reports an application that cannot be imported
-declaration_warnings                    warns of misspelt names in declarations
-reload, until_empty                     `--reload` and `--until-empty`
-new_release                             `systemctl reload`
-suspended_replays                       wakes suspended jobs after a reload
+worker, worker_start  the group, and `coord worker start`
+worker_options        converts those options to settings, and runs the worker
+early_fork            lets a worker and its children share one import
+store_declarations    the command that a worker starts to store what its application declares
 """

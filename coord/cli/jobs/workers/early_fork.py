@@ -4,7 +4,7 @@ import os
 import sys
 from contextlib import AbstractContextManager, nullcontext
 
-from coord.cli.jobs.workers.init_process import stay_as_init
+from coord.process.init_process import stay_as_init
 lazy from coord.process.spare import spare_for
 
 

@@ -1,4 +1,7 @@
-"""The program that stores a worker's declarations if none of its children can."""
+"""The program that stores a worker's declarations if none of its children can.
+
+Do not move this module. A running worker starts it by name, also after an upgrade in place.
+"""
 
 import signal
 import sys
@@ -8,11 +11,11 @@ import click
 from coord.cli.embedded_warning import HELPER
 from coord.cli.jobs.parts.application import named_app
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.jobs.workers.declaration_keeper import log_report
 from coord.process.parent_death import die_with_parent
 from coord.workers.child.declarations import store_release
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.store import JobStore
+from coord.workers.service.declaration_keeper import log_report
 from coord.workers.worker.telemetry import configure_log
 
 

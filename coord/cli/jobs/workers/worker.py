@@ -27,7 +27,7 @@ from coord.workers.worker_registry import (
     send_command,
     send_slots,
 )
-lazy from coord.cli.jobs.workers.new_release import report_result
+lazy from coord.workers.service.new_release import report_result
 
 
 @click.group(

@@ -10,7 +10,7 @@ import click
 
 from coord.cli.access import access_options, endpoints_option, hand_on
 from coord.cli.jobs.parts.app_name import checked_app_name
-from coord.cli.jobs.workers.worker_process import run_worker
+from coord.cli.jobs.workers.worker_options import run_worker
 from coord.cli.settings import ConfigurableCommand
 from coord.config import LOG_FORMATS, LOG_LEVELS
 from coord.monitoring.address import http_address_fault

@@ -7,10 +7,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from coord.cli.demo.command import demo
-from coord.cli.demo.index.full_text import build_index
-from coord.cli.demo.index.keys import Root
-from coord.cli.demo.index.partials import Parsed, ParsedFile, parse_file, write_partial
 from coord.cli.main import CommandLine
+from coord.demo.full_text import build_index
+from coord.demo.keys import Root
+from coord.demo.partials import Parsed, ParsedFile, parse_file, write_partial
 
 pytestmark = pytest.mark.quick
 

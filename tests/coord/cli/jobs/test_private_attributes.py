@@ -3,7 +3,7 @@
 import pytest
 
 from coord.workers import App, Kit
-from tests.workers.functions.private_attributes import PASSWORD, has_password, schedule_logins
+from tests.workers.values.private_attributes import PASSWORD, has_password, schedule_logins
 
 pytestmark = pytest.mark.quick
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from coord.workers import App
-from tests.workers.functions.private_attributes import has_password, schedule_logins
+from tests.workers.values.private_attributes import has_password, schedule_logins
 
 pytestmark = pytest.mark.integration
 

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from coord.cli.exits import ExitCode
+from coord.process.exit_codes import ExitCode
 from coord.workers import App, Once, Schedule
 from coord.workers.jobs.fleet.functions import (
     KnownFunctions,

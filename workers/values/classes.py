@@ -1,0 +1,449 @@
+"""Serializes values, and restores them with their original types without running validators.
+
+The value is stored in plain form beside a *shape*, a tree with the names of its classes. A name is
+only looked up within packages that are loaded, and only data classes are made from fields.
+"""
+
+import dataclasses
+import functools
+import importlib
+import inspect
+import sys
+import types
+import typing
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from datetime import datetime
+from decimal import Decimal
+from importlib.util import find_spec
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import attrs
+import msgspec
+
+from coord.workers.values import http_values
+from coord.workers.values.former_classes import present_name
+from coord.workers.values.plain import from_plain, to_plain
+from coord.workers.values.pydantic_types import missing_sentinel
+from coord.workers.values.qualified_names import find_loaded, qualified_name
+
+_moved_classes: dict[str, type] = {}
+FACTORY: Any = sentinel("FACTORY")  # stands for the default of a field that a function makes
+SCALARS = frozenset((type(None), bool, int, float, str, bytes))
+UNIONS = (typing.Union, types.UnionType)
+_COLLECTIONS: dict[str, Any] = {cls.__name__: cls for cls in (list, tuple, set, frozenset, deque)}
+_MAPPINGS: dict[str, Any] = {cls.__name__: cls for cls in (dict, Counter, OrderedDict)} | {
+    f"defaultdict({factory.__name__})": functools.partial(defaultdict, factory)
+    for factory in (bool, int, float, str, list, set, dict, Counter, Decimal)
+}
+
+
+def _field_defaults(cls: Any) -> dict[str, Any] | None:
+    """Return the fields of a data class of any library, each with its default, FACTORY or `...`."""
+    fields: Iterable[tuple[str, Any, Any]]
+    if dataclasses.is_dataclass(cls):
+        fields = (
+            (field.name, field.default, field.default_factory) for field in dataclasses.fields(cls)
+        )
+    elif attrs.has(cls):
+        fields = (
+            (field.name, field.default, getattr(field.default, "factory", None))
+            for field in attrs.fields(cls)
+        )
+    elif issubclass(cls, msgspec.Struct):
+        names = cls.__struct_fields__[::-1]
+        default_values = cls.__struct_defaults__[::-1]
+        defaults = dict(zip(names, default_values, strict=False))
+        fields = (
+            (name, defaults.get(name, ...), getattr(defaults.get(name), "factory", None))
+            for name in names[::-1]
+        )
+    elif hasattr(cls, "model_construct"):
+        fields = (
+            (name, field.default, field.default_factory) for name, field in cls.model_fields.items()
+        )
+    elif issubclass(cls, tuple) and hasattr(cls, "_fields"):
+        fields = (
+            (name, getattr(cls, "_field_defaults", {}).get(name, ...), None) for name in cls._fields
+        )
+    else:
+        return None
+    return {name: FACTORY if callable(factory) else default for name, default, factory in fields}
+
+
+field_defaults: Callable[[Any], dict[str, Any] | None] = functools.lru_cache(1024)(_field_defaults)
+
+
+def field_names(cls: Any) -> tuple[str, ...] | None:
+    """Return the fields of a data class of any library; None for another class."""
+    defaults = field_defaults(cls)
+    return None if defaults is None else tuple(defaults)
+
+
+def fields_of(value: Any) -> dict[str, Any]:
+    """Return the fields of an object of a data class, including the extra ones of a model."""
+    fields = {name: getattr(value, name) for name in field_defaults(type(value)) or ()}
+    return fields | (getattr(value, "__pydantic_extra__", None) or {})
+
+
+def classes_in(annotation: Any) -> Iterator[type]:
+    """Yield the classes that an annotation mentions."""
+    if isinstance(annotation, type):
+        yield annotation
+    for argument in typing.get_args(annotation):
+        yield from classes_in(argument)
+
+
+def find_class(
+    name: str, base: type = object, likely: tuple[type, ...] = (), *, may_import: bool = True
+) -> Any:
+    """Return the subclass of `base` with a qualified name, or None.
+
+    `likely` has the classes that the caller expects, such as those of an annotation. If the class
+    has moved to another module, return the class of the same name among `likely`, or else the only
+    loaded class of that name. With `may_import`, a loaded package may load one of its modules.
+    """
+    matching_class: object = next((cls for cls in likely if qualified_name(cls) == name), None)
+    module = name.partition(":")[0]
+    is_in_loaded_package = module.partition(".")[0] in sys.modules and "__" not in module
+    if may_import and is_in_loaded_package and not matching_class and module not in sys.modules:
+        with suppress(ImportError):  # libraries load their parts on first use
+            importlib.import_module(module)
+    matching_class = matching_class or find_loaded(name)
+    if isinstance(matching_class, type):
+        return matching_class if issubclass(matching_class, base) else None
+    if (new_name := present_name(name)) != name:
+        return find_class(new_name, base, likely, may_import=may_import)
+    is_local = "<locals>" in name
+    path = name.partition(":")[2]
+    if matching_class := next(
+        (cls for cls in likely if cls.__qualname__ == path and not is_local), None
+    ):
+        return matching_class
+    if is_local:  # take the newest, because each call defines a local class again
+        classes = with_subclasses([base, *likely])
+        return next((cls for cls in classes if qualified_name(cls) == name), None)
+    package = module.partition(".")[0]
+    if package not in sys.modules and package.isidentifier() and find_spec(package):
+        return None  # it has not moved, but is not imported
+    if not (_is_loaded(_moved_classes.get(name)) and issubclass(_moved_classes[name], base)):
+        namesakes = {
+            cls for cls in with_subclasses([base]) if cls.__qualname__ == path and _is_loaded(cls)
+        }
+        if package in sys.modules:  # a namesake in another package is not that class
+            namesakes = {cls for cls in namesakes if cls.__module__.partition(".")[0] == package}
+        if len(namesakes) != 1:
+            return None
+        _moved_classes[name] = namesakes.pop()
+    return _moved_classes[name]
+
+
+def _is_loaded(cls: type | None) -> bool:
+    return cls is not None and find_loaded(qualified_name(cls)) is cls
+
+
+def with_subclasses(classes: list[type]) -> Iterator[type]:
+    """Yield classes and all that derive from them, the newest first."""
+    seen: set[int] = set()
+    while classes:
+        cls = classes.pop()
+        if id(cls) not in seen:
+            seen.add(id(cls))
+            yield cls
+            classes += type.__subclasses__(cls)
+
+
+def conforms(value: Any, kind: Any) -> bool:
+    """Tell whether a value has the annotated classes, judging each container by its first item."""
+    origin = typing.get_origin(kind) or kind
+    type_arguments = typing.get_args(kind)
+    if origin in UNIONS:
+        return any(conforms(value, member) for member in type_arguments)
+    if origin is typing.Annotated:
+        return conforms(value, type_arguments[0])
+    origin = (
+        _get_generic_metadata(origin).get("origin") or origin
+    )  # a model may lack its parameters
+    try:
+        if not isinstance(value, (int, float) if origin is float else origin):
+            return False
+    except TypeError:  # such as Any, a TypeVar or a TypedDict
+        return True
+    if not (type_arguments and value and type(value) in (dict, *_COLLECTIONS.values())):
+        return True
+    items: Any = value
+    first = next(iter(items.items())) if type(items) is dict else (next(iter(items)),)
+    return all(map(conforms, first, type_arguments, strict=False))
+
+
+def _get_generic_metadata(cls: Any) -> Mapping[str, Any]:
+    return getattr(cls, "__pydantic_generic_metadata__", {})
+
+
+def mark_unset(value: Any, unset: Mapping[str, list[str]]) -> Any:
+    """Mark the model fields that a shape of version 0.4.0 lists as unset; return the value."""
+    for path, instance in _find_data_objects(value):
+        if path in unset and hasattr(instance, "model_construct"):
+            instance.model_fields_set.difference_update(unset[path])
+    return value
+
+
+def _find_data_objects(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield the objects of data classes within a value. Their paths show no keys of dicts."""
+    parts: Iterable[tuple[object, Any]] = ()
+    if (names := field_names(type(value))) is not None:
+        yield path, value
+        parts = ((name, getattr(value, name, None)) for name in names)
+    elif isinstance(value, dict | list | tuple):
+        parts = enumerate(value.values() if isinstance(value, dict) else value)
+    for name, part in parts:
+        if type(part) not in SCALARS:
+            yield from _find_data_objects(part, f"{path}/{name}")
+
+
+def _get_zone_name(value: object) -> str:
+    """Return the name of the time zone of a datetime, whose plain form has only the offset."""
+    zone = value.tzinfo if isinstance(value, datetime) else None
+    return zone.key if isinstance(zone, ZoneInfo) and zone.key else ""
+
+
+def split(value: Any) -> tuple[Any, Any]:
+    """Return a value's plain form and its shape. The shape is None if the value is plain.
+
+    The plain form has only what msgpack can represent. A shape is a tuple, one of:
+
+    - (container name, the shapes of its items)
+    - (class name, the shapes of its fields by name); a Pydantic model adds the names of its set
+      fields, and its type arguments
+    - (class name, None), for a class that `from_plain` restores
+    - ("hex", None), ("zone", zone name) or ("http", library), for a large integer, a datetime with
+      a named zone, or an object of an HTTP library
+
+    Raises the same errors as `to_plain`.
+    """
+    cls = type(value)
+    if cls in SCALARS:
+        if cls is int and value.bit_length() > 63:
+            return hex(value), ("hex", None)
+        return value, None
+    if field_defaults(cls) is not None:
+        return _split_object(value)
+    if isinstance(value, dict):
+        pairs = [(split(key), split(item)) for key, item in value.items()]
+        shapes: list[Any] = [(split_key[1], split_item[1]) for split_key, split_item in pairs]
+        is_plain = cls is dict and not any(map(any, shapes))
+        return {
+            split_key[0]: split_item[0] for split_key, split_item in pairs
+        }, None if is_plain else (_get_mapping_name(value), shapes)
+    for name, collection in _COLLECTIONS.items():
+        if isinstance(value, collection):
+            items = list(map(split, value))
+            shapes = [shape for _, shape in items]
+            is_plain = name == "list" and not any(shapes)
+            return tuple(plain for plain, _ in items), None if is_plain else (name, shapes)
+    if zone := _get_zone_name(value):
+        return to_plain(value), ("zone", zone)
+    if library := http_values.library_of(cls):
+        return http_values.split(value), ("http", library)
+    return to_plain(value), (qualified_name(cls), None)
+
+
+def _split_object(value: Any) -> tuple[Any, Any]:
+    """Return the plain fields and the shape of a data class instance or Pydantic model."""
+    cls = type(value)
+    is_model = hasattr(value, "model_construct")
+    attributes = fields_of(value)
+    if is_model:
+        if (missing := missing_sentinel()) is not None:  # it is restored as a default
+            attributes = {name: each for name, each in attributes.items() if each is not missing}
+    else:  # with what its constructor has computed
+        attributes |= {
+            name: attribute
+            for name, attribute in getattr(value, "__dict__", {}).items()
+            if not hasattr(cls, name) and not name.startswith("__")
+        }
+    fields = {name: split(attribute) for name, attribute in attributes.items()}
+    for name, attribute in (getattr(value, "__pydantic_private__", None) or {}).items():
+        with suppress(TypeError):  # such as a connection, which the model creates again
+            fields[name] = split(attribute)
+    shapes = {name: shape for name, (_, shape) in fields.items() if shape}
+    plain = {name: plain_field for name, (plain_field, _) in fields.items()}
+    if not is_model:
+        return plain, (qualified_name(cls), shapes)
+    name = qualified_name(_get_generic_metadata(cls)["origin"] or cls)
+    set_fields = sorted(value.model_fields_set)
+    return plain, (name, shapes, set_fields, *_list_type_arguments(cls))
+
+
+def _list_type_arguments(model: type) -> list[str]:
+    return list(map(qualified_name, _get_generic_metadata(model)["args"]))
+
+
+def _get_mapping_name(value: dict[Any, Any]) -> str:
+    """Return the name under which a dict's class is stored; "dict" for unknown subclasses."""
+    name = type(value).__name__
+    if isinstance(value, defaultdict):
+        name += f"({getattr(value.default_factory, '__name__', '')})"
+    return name if name in _MAPPINGS else "dict"
+
+
+def is_kept_exactly(value: Any) -> bool:
+    """Tell whether `join` restores a container or a data class with its class and settings."""
+    cls = type(value)
+    if field_defaults(cls) is not None:
+        return True
+    if isinstance(value, dict):
+        return type(_MAPPINGS[_get_mapping_name(value)]()) is cls
+    return cls in _COLLECTIONS.values() and getattr(value, "maxlen", None) is None
+
+
+def join(plain: Any, shape: Any, likely: tuple[type, ...] = (), *, may_import: bool = True) -> Any:
+    """Restore a value from the plain form and shape that `split` returned.
+
+    Raises:
+        Exception: a class does not exist, or does not take these fields.
+    """
+    if shape is None:
+        return plain
+    name, detail, *model_details = shape
+    join_part = functools.partial(join, likely=likely, may_import=may_import)
+    find = functools.partial(find_class, likely=likely, may_import=may_import)
+    if name == "zone":
+        return from_plain(plain, datetime).astimezone(ZoneInfo(detail))
+    if name == "hex":
+        return int(plain, 16)
+    if name == "http":
+        return http_values.join(plain, detail)
+    if name in _MAPPINGS:
+        pairs = zip(plain.items(), detail, strict=True)
+        items = {
+            join_part(key, key_shape): join_part(element, element_shape)
+            for (key, element), (key_shape, element_shape) in pairs
+        }
+        return _MAPPINGS[name](items)
+    if name in _COLLECTIONS:
+        return _COLLECTIONS[name](
+            join_part(element, element_shape)
+            for element, element_shape in zip(plain, detail, strict=True)
+        )
+    if (cls := find(name)) is None:
+        raise LookupError(f"the class {name} does not exist, or is not imported")
+    if detail is None:
+        return from_plain(plain, cls)
+    fields = {key: join_part(field, detail.get(key)) for key, field in plain.items()}
+    if hasattr(cls, "model_construct"):
+        parameters = tuple(find(class_name) for class_name in model_details[1:])
+        # The name of any union is that of a class.
+        are_classes = all(parameters) and typing.Union not in parameters
+        if parameters and are_classes and cls.__pydantic_generic_metadata__["parameters"]:
+            cls = cls[parameters]
+        elif parameters:  # such as a TypeVar, which the annotation may have too
+            specializations = (
+                candidate
+                for candidate in likely
+                if _get_generic_metadata(candidate).get("origin") is cls
+            )
+            cls = next(
+                (
+                    candidate
+                    for candidate in specializations
+                    if _list_type_arguments(candidate) == model_details[1:]
+                ),
+                cls,
+            )
+        return restore_model(cls, fields, set(model_details[0] if model_details else fields))
+    return restore_instance(cls, fields)
+
+
+def restore_all(cls: Any, objects: Iterable[dict[str, object]], set_fields: set[str]) -> list[Any]:
+    """Like `restore_model` or `restore_instance`, for many objects with exactly their fields."""
+    is_model = hasattr(cls, "model_construct")
+    is_simple = cls.__dictoffset__ and not issubclass(cls, msgspec.Struct | tuple)
+    if is_model and (cls.__private_attributes__ or cls.model_config.get("extra") == "allow"):
+        return [restore_model(cls, fields, set_fields) for fields in objects]
+    if not is_model and (
+        not is_simple
+        or any(
+            inspect.isdatadescriptor(getattr(cls, name, None)) for name in field_names(cls) or ()
+        )
+    ):
+        return [restore_instance(cls, fields) for fields in objects]
+    set_attribute = object.__setattr__
+    instances = []
+    for fields in objects:
+        instance = object.__new__(cls)
+        set_attribute(instance, "__dict__", fields)
+        if is_model:
+            set_attribute(instance, "__pydantic_fields_set__", set_fields.copy())
+            set_attribute(instance, "__pydantic_extra__", None)
+            set_attribute(instance, "__pydantic_private__", None)
+        instances.append(instance)
+    return instances
+
+
+def restore_model(cls: Any, fields: dict[str, object], set_fields: set[str]) -> object:
+    """Create a Pydantic model from stored fields, without running its validators."""
+    private = {name: fields.pop(name) for name in cls.__private_attributes__ if name in fields}
+    if cls.model_config.get("table"):  # SQLModel, whose constructor validates nothing
+        return cls(**fields)
+    declared_fields = {}
+    for name, field in cls.model_fields.items():
+        if name not in fields and field.is_required():
+            raise LookupError(f"{cls.__name__} has the new field {name}, which needs a default")
+        declared_fields[name] = (
+            fields.pop(name) if name in fields else field.get_default(call_default_factory=True)
+        )
+    model = cls.__new__(cls)
+    extra = fields if cls.model_config.get("extra") == "allow" else None
+    state = {
+        "__dict__": dict(declared_fields),
+        "__pydantic_fields_set__": set_fields & {*declared_fields, *(extra or ())},
+    }
+    model.__setstate__(state | {"__pydantic_extra__": extra, "__pydantic_private__": None})
+    if private.keys() < cls.__private_attributes__.keys():
+        model.model_post_init(None)
+        vars(model).update(declared_fields)
+    if private:
+        object.__setattr__(
+            model, "__pydantic_private__", (model.__pydantic_private__ or {}) | private
+        )
+    return model
+
+
+def update_model(model: Any, attributes: Mapping[str, object], set_fields: set[str]) -> object:
+    """Set fields and private attributes of a Pydantic model without validation, and return it."""
+    cls = type(model)
+    for name, attribute in attributes.items():
+        if name in cls.model_fields:
+            vars(model)[name] = attribute
+        elif name in cls.__private_attributes__:
+            model.__pydantic_private__[name] = attribute
+        elif model.__pydantic_extra__ is not None:
+            model.__pydantic_extra__[name] = attribute
+    names = {*cls.model_fields, *(model.__pydantic_extra__ or ())}
+    object.__setattr__(model, "__pydantic_fields_set__", set_fields & names)
+    return model
+
+
+def restore_instance(cls: Any, fields: dict[str, object]) -> object:
+    """Create a data class instance from stored fields, avoiding its constructor if possible."""
+    if (names := field_names(cls)) is None:
+        raise TypeError(f"{qualified_name(cls)} is not a data class")
+    declared_fields = {name: fields[name] for name in names if name in fields}
+    if issubclass(cls, tuple):
+        return cls(**declared_fields)
+    is_struct = issubclass(cls, msgspec.Struct)
+    # Only the constructor knows the defaults of new fields. Its changes to stored fields are
+    # reverted.
+    instance = (
+        cls(**declared_fields)
+        if is_struct or len(declared_fields) < len(names)
+        else object.__new__(cls)
+    )
+    attributes = fields if hasattr(instance, "__dict__") and not is_struct else declared_fields
+    set_attribute = msgspec.structs.force_setattr if is_struct else object.__setattr__
+    for name, value in attributes.items():
+        set_attribute(instance, name, value)
+    return instance
