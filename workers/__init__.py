@@ -82,11 +82,8 @@ lazy from coord.workers.functions.hooks import (
 )
 lazy from coord.workers.functions.job_log import AttemptLog
 lazy from coord.workers.functions.job_progress import JobProgress
-lazy from coord.workers.functions.json_form import as_json
 lazy from coord.workers.functions.log_fields import JobLogFields
-lazy from coord.workers.functions.pipeline_builder import Output, PipelineBuilder
 lazy from coord.workers.functions.publications import StreamItem
-lazy from coord.workers.functions.stages import arrival_of, listed, template
 lazy from coord.workers.gates.conditions import (
     AllOf,
     AnyOf,
@@ -121,11 +118,14 @@ lazy from coord.workers.jobs.quota import Quota, QuotaView
 lazy from coord.workers.jobs.run_info import Period, RunInfo
 lazy from coord.workers.jobs.states import State
 lazy from coord.workers.jobs.store import JobStore
+lazy from coord.workers.json_form import as_json
 lazy from coord.workers.limits.quotas.store import QuotaStore
 lazy from coord.workers.limits.rule import Limit
 lazy from coord.workers.limits.store import LimitStore, LimitView
 lazy from coord.workers.outbox.outbox import Outbox, Pending
 lazy from coord.workers.outbox.relay import Relay
+lazy from coord.workers.pipelines.building.pipeline_builder import Output, PipelineBuilder
+lazy from coord.workers.pipelines.building.stages import arrival_of, listed, template
 lazy from coord.workers.pipelines.progress import GroupProgress, PipelineProgress
 lazy from coord.workers.pipelines.results import Failure
 lazy from coord.workers.pipelines.retry_plan import StageRetry

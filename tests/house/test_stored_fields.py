@@ -23,6 +23,7 @@ NOT_STORED = (
     # Shown to people, or returned to programs.
     "actions",
     "console", "formatting", "pipelines.explanation", "pipelines.job_explanation",
+    "job_reasons",
     "pipelines.retry_plan", "pipelines.gating.stage_partitions", "gates.explanation", "testing",
     "jobs.calls.new_job", "jobs.operations.bulk_enqueue", "doctor.failed_pushes",
     "jobs.queries.error_groups", "pipelines.review", "pipelines.items.comparison",

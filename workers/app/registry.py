@@ -40,9 +40,11 @@ from coord.workers.functions.runnable import Runnable, wrap_durable_function
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import JobOptions, refuse_field_names
+from coord.workers.jobs.job import Job
 lazy from coord.workers.flows.async_flow import AsyncFlow
 lazy from coord.workers.flows.flow import Flow
 lazy from coord.workers.functions.function import Declared
+lazy from coord.workers.pipelines.results import read_referenced_results
 
 
 class JobDecorator(Protocol):
@@ -243,7 +245,7 @@ class Registry(Producer):
                 exclusive=exclusive,
                 declaration=declaration,
                 progress_timeout_ms=_parse_progress_timeout_ms(progress_timeout),
-                store=self.store,
+                read_stage_results=self._read_stage_results,
             )
             return self._register_job(
                 job_name, function, signature, job_options, runnable, name is None
@@ -351,7 +353,7 @@ class Registry(Producer):
                 batch=batch,
                 declaration=Declaration(self, 0, no_retry_types, module=function.__module__),
                 progress_timeout_ms=_parse_progress_timeout_ms(progress_timeout),
-                store=self.store,
+                read_stage_results=self._read_stage_results,
             )
             return self._register_job(
                 job_name, function, batch.signature, job_options, runnable, name is None
@@ -404,6 +406,11 @@ class Registry(Producer):
             )
             raise Misuse(detail)
         return name
+
+    async def _read_stage_results(self, job: Job) -> dict[str, object]:
+        """Read the results of earlier stages that were too large to store in a job."""
+        store = await self.store()
+        return await read_referenced_results(store.client, store.places, job)
 
     def _register_job(
         self,

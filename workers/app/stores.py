@@ -26,10 +26,10 @@ from coord.workers.pipelines.spec import Pipeline
 lazy from coord.recipes.blocking_proxy import BlockingProxy, face, wrap
 lazy from coord.workers import blocking
 lazy from coord.workers.flows.store import FlowStore
-lazy from coord.workers.functions.stages import with_codecs, with_hooks
 lazy from coord.workers.gates.store import GateStore
 lazy from coord.workers.limits.quotas.store import QuotaStore
 lazy from coord.workers.limits.store import LimitStore
+lazy from coord.workers.pipelines.building.stages import with_codecs, with_hooks
 lazy from coord.workers.pipelines.store import PipelineStore
 lazy from coord.workers.schedules.store import ScheduleStore
 

@@ -11,10 +11,10 @@ from coord.aliases import alias_of, from_data, resolved_names, unit_of
 from coord.durations import exact_text
 from coord.errors import Misuse
 from coord.workers.declarations.store import ManifestStore
-from coord.workers.functions.pipeline_data import pipeline_as_data, without_remarks
 from coord.workers.gates.gate import Gate, check_gate
 from coord.workers.jobs.quota import Quota, parse_size
 from coord.workers.limits.rule import Limit
+from coord.workers.pipelines.building.pipeline_data import pipeline_as_data, without_remarks
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.kind import Definition
 from coord.workers.schedules.pauses.gaps import LEFT_OUT, describe_upcoming_gaps

@@ -11,6 +11,7 @@ from coord.errors import ErrorCode, Unavailable
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import UnknownPipeline
 from coord.workers.functions.catalog import read_catalog
+from coord.workers.jobs.calls.result_references import named_results
 from coord.workers.jobs.fields.encoded import SEAL, is_encoded
 from coord.workers.jobs.fleet.functions import decode_wanted
 from coord.workers.jobs.fleet.space_rules import require_seal
@@ -22,7 +23,6 @@ from coord.workers.jobs.queue_names import stored_queues
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.results import named_results
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
 

@@ -45,6 +45,13 @@ from coord.workers.gates.explanation import GateExplanation
 from coord.workers.gates.gate import GateState
 from coord.workers.gates.released import Release
 from coord.workers.gates.store import GateStore
+from coord.workers.job_reasons import (
+    FIRST_JOB_DEAD,
+    GATE,
+    LIMIT_FULL,
+    Reason,
+    reasons_of,
+)
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields import cause_codes
@@ -57,14 +64,6 @@ from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitView
 from coord.workers.overview.unrunnable import UnrunnableGroup
 from coord.workers.overview.values import Overview
-from coord.workers.pipelines.job_explanation import (
-    FIRST_JOB_DEAD,
-    GATE,
-    LIMIT_FULL,
-    Reason,
-    reasons_of,
-)
-from coord.workers.pipelines.store import PipelineStore
 from coord.workers.worker_registry import CurrentJob, unrunnable_text
 
 EXPLAINED_MAX = 20  # only the oldest backlogs are explained, because each takes several reads
@@ -480,8 +479,7 @@ class _BacklogReader:
         """Return `head` with the reasons why its job waits, and with advice."""
         job_space = self._job_space
         queue = head.status.id.queue
-        pipelines = PipelineStore(job_space)
-        reasons = [reason async for reason in reasons_of(pipelines, head.status)]
+        reasons = [reason async for reason in reasons_of(job_space, head.status)]
         blockers = [reason for reason in reasons if reason.what in ("order", "limit", "worker")]
         why = "; ".join(reason.words for reason in blockers)
         waits = [

@@ -3,9 +3,9 @@
 from typing import Any
 
 from coord.workers.formatting.job_text import when
-from coord.workers.functions.json_form import as_json
 from coord.workers.gates.explanation import GateExplanation
 from coord.workers.gates.gate import Gate, GateState
+from coord.workers.json_form import as_json
 
 COLUMNS = ("gate", "state", "since", "because", "queue", "rearm", "openings", "note")
 

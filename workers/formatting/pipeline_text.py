@@ -6,9 +6,9 @@ from typing import Any
 
 from coord.workers.formatting.job_text import when
 from coord.workers.formatting.redaction import redacted
-from coord.workers.functions.json_form import as_json
 from coord.workers.jobs.fields.encoded import describe_encoded_args
 from coord.workers.jobs.job import plain_value
+from coord.workers.json_form import as_json
 from coord.workers.pipelines.data_versions import find_unchanged_stage
 from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.items.comparison import ItemChange

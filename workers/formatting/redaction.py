@@ -3,7 +3,6 @@
 from enum import IntEnum
 from typing import Any
 
-from coord.workers.functions.json_form import as_json
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.secret_patterns import (
     HIDDEN,
@@ -12,6 +11,7 @@ from coord.workers.jobs.fields.secret_patterns import (
     mentions_secret,
 )
 from coord.workers.jobs.job import plain_value
+from coord.workers.json_form import as_json
 from coord.workers.reconcile.merge import same
 
 TEXT_CHARS_MAX = 2_000

@@ -9,8 +9,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from coord.durations import seconds_text, span_text
+from coord.workers import json_form
 from coord.workers.formatting.redaction import redacted
-from coord.workers.functions import json_form
 from coord.workers.jobs.fields.encoded import MARK, describe_encoded_args, describe_encoded_values
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode

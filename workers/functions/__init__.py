@@ -2,7 +2,8 @@
 
 Declaring and running:
   function             a declared job function
-  foreign_tasks        accepts a Django task in place of one
+  call                 a call of it with its options, and the job that is built from it
+  foreign_tasks        accepts a Django task in place of a job function
   task_arguments       reads both stored forms of such a task's arguments
   batch_function       a function that processes many jobs in one call
   name_conflicts       detects job functions of different modules with the same name
@@ -12,13 +13,6 @@ Declaring and running:
 Arguments and results, whose values `coord.workers.values` converts:
   arguments  checks and converts arguments
   hints      resolves the type hints of a function
-  json_form  converts what the API returns to JSON
-
-Calls and pipelines:
-  call, stages      a call with its options, as a job or as part of a pipeline
-  pipeline_builder  builds a pipeline from calls that take each other's results
-  placeholder       stands for such a result while the pipeline is built
-  pipeline_data     a pipeline from a file, completed from the catalog
 
 Following an enqueued job:
   handle, timeouts  the result of an enqueued job, and why it is late

@@ -63,8 +63,7 @@ from coord.workers.jobs.job import OBJECT_JOURNAL_FORMAT, Job, JobId, own_args, 
 from coord.workers.jobs.lifecycle.item_records import decode_record, outcome_of
 from coord.workers.values.plain import to_checked_plain
 from coord.workers.values.pydantic_types import validator_of
-lazy from coord.workers.jobs.store import JobStore
-lazy from coord.workers.pipelines.results import named_results, read_referenced_results
+lazy from coord.workers.jobs.calls.result_references import named_results
 
 STORAGE_AGAIN_MS = 5_000
 STORAGE_STEP_MS = 250
@@ -121,7 +120,7 @@ class Runnable:
     unprotected: tuple[str, ...] = ()
     exclusive: bool = False
     module: str = ""
-    _store: "Callable[[], Awaitable[JobStore]] | None" = None  # noqa: UP037  # stays lazy
+    _read_stage_results: Callable[[Job], Awaitable[dict[str, object]]] | None = None
     progress_timeout_ms: int = 0
     declaration: Declaration | None = None
 
@@ -180,9 +179,8 @@ class Runnable:
         self, running: Running, args: Mapping[str, object]
     ) -> Mapping[str, object]:
         """Return `args` plus the earlier stages' results that were too large for the job."""
-        assert self._store is not None
-        store = await self._store()
-        results = await read_referenced_results(store.client, store.places, running.job)
+        assert self._read_stage_results is not None
+        results = await self._read_stage_results(running.job)
         return with_argument_notes({**args, **results}, {**notes_of(args), **notes_of(results)})
 
     async def _call_with_stage_results(

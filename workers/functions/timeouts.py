@@ -8,9 +8,9 @@ from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.error_kinds import last_failure
+lazy from coord.workers.job_reasons import reasons_of
+lazy from coord.workers.jobs.queries.lookup import find_moved
 lazy from coord.workers.jobs.store import JobStore
-lazy from coord.workers.pipelines.job_explanation import explain_job
-lazy from coord.workers.pipelines.store import PipelineStore
 
 EXPLAIN_S = 0.5  # the caller's time is already up
 
@@ -22,10 +22,8 @@ async def explain_timeout(
     cause = ""
     try:
         async with asyncio.timeout(EXPLAIN_S):
-            pipelines = PipelineStore(store.job_space)
-            explanation = "; ".join(
-                reason.words for reason in (await explain_job(pipelines, job_id)).reasons
-            )
+            reasons = reasons_of(store.job_space, await find_moved(store.job_space, job_id))
+            explanation = "; ".join([reason.words async for reason in reasons])
             status = await store.find(job_id)
         if (
             status is not None

@@ -6,6 +6,7 @@ Names are imported on first use, because a worker needs only a few of them.
 
 Defining and starting:
   spec, checks  the definition of a pipeline, and its validation
+  building/     creates it from job functions, or from a file
   run, keys     its stored progress
   store, start  `PipelineStore`, for programs
   data_flow     which stages use the data of which others (no I/O)
@@ -30,7 +31,7 @@ Results and status:
   result_pages          results that are too large for one value
   passed_types          passes the classes of results on to later stages
   progress              follows the progress of a pipeline or a group of jobs
-  job_explanation       why one job does not run
+  job_explanation       why one job does not run, with the state of its pipeline
   cause_codes           why a stage did not run or a pipeline stopped
 
 Stopping and deleting:

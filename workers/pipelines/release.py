@@ -19,6 +19,7 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.calls.result_references import results_by_name
 from coord.workers.jobs.fields.stage_note import StageNote
 from coord.workers.jobs.fields.type_notes import NotedValue, notes_of, with_argument_notes
 from coord.workers.jobs.job import JobOutcome, encode_outcome, is_json, rank
@@ -39,7 +40,6 @@ from coord.workers.pipelines.results import (
     noted_results,
     number_of,
     read_whole_result,
-    results_by_name,
     successes,
 )
 from coord.workers.pipelines.run import Calls, Cursor, Run, StageRun, StageState, decode_calls

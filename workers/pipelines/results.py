@@ -17,7 +17,6 @@ import heapq
 import math
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
-from typing import TypeGuard
 
 import msgspec
 
@@ -27,6 +26,7 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, ask
 from coord.workers.codecs.chain import RESULT, Codecs, run_without_blocking
 from coord.workers.codecs.failures import decode_failure
+from coord.workers.jobs.calls.result_references import named_results
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.fields.type_notes import NotedValue, with_argument_notes
@@ -47,7 +47,6 @@ from coord.workers.pipelines.result_pages import iter_paged_items, pages_prefix
 PAGE_OUTCOMES = 64
 PAGE_FAILURES = 1000
 _NUMBER_CHARS = 20
-_BY_NAME = "@results"
 
 
 class Failure(msgspec.Struct, frozen=True):
@@ -198,21 +197,6 @@ async def results(
                 codecs, partial(codecs.decode, outcome.name, RESULT, job_result)
             )
         yield job_result
-
-
-def results_by_name(stages: Sequence[str]) -> dict[str, object]:
-    """Build a placeholder argument for stage results that are too large to store in a job."""
-    return {_BY_NAME: list(stages)}
-
-
-def named_results(job: Job) -> dict[str, list[str]]:
-    """Return the stages that each placeholder argument of a job refers to."""
-    return {arg: value[_BY_NAME] for arg, value in job.args.items() if is_reference(value)}
-
-
-def is_reference(argument: object) -> TypeGuard[dict[str, list[str]]]:
-    """Tell whether an argument is a placeholder from `results_by_name`."""
-    return type(argument) is dict and argument.keys() == {_BY_NAME}
 
 
 async def read_referenced_results(client: KeyStore, places: Places, job: Job) -> dict[str, object]:

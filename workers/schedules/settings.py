@@ -17,7 +17,6 @@ from coord.durations import exact_text, parse_ms
 from coord.errors import Misuse
 from coord.workers.codecs.params import encode_run_params
 from coord.workers.functions.catalog import Catalog
-from coord.workers.functions.pipeline_data import pipeline_from
 from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF, PLAIN_BACKOFF
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.depth import (
@@ -26,6 +25,7 @@ from coord.workers.jobs.fields.depth import (
 )
 from coord.workers.jobs.fields.type_notes import as_input_headers
 from coord.workers.jobs.lifecycle import retry_time
+from coord.workers.pipelines.building.pipeline_data import pipeline_from
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.argument_types import with_marked_notes
 from coord.workers.schedules.job_settings import JOB_OPTIONS, job_options_of, with_job

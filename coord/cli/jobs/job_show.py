@@ -19,6 +19,7 @@ from coord.workers.formatting.job_text import (
 )
 from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.functions.job_progress import read_shown_progress
+from coord.workers.job_reasons import reasons_of
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
@@ -27,8 +28,6 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.job_explanation import reasons_of
-from coord.workers.pipelines.store import PipelineStore
 from coord.workers.worker_registry import current_job
 
 
@@ -97,7 +96,7 @@ async def reasons(store: JobStore, found: JobStatus) -> AsyncIterator[str]:
         yield f"progress  {count}{progress.message}".rstrip()
     if found.state not in WAITING:
         return
-    async for reason in reasons_of(PipelineStore(store.job_space), found):
+    async for reason in reasons_of(store.job_space, found):
         if reason.what == "fix":
             continue  # the lines of its journal have it, with the commands that help
         words = reason.words

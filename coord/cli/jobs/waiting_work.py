@@ -14,13 +14,13 @@ from coord.workers.declarations.store import ManifestStore
 from coord.workers.errors import BadArguments
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.function import explain_forbidden_queue
+from coord.workers.jobs.calls.result_references import named_results
 from coord.workers.jobs.fields.type_notes import with_argument_notes
 from coord.workers.jobs.job import Job, own_args, type_notes_of
 from coord.workers.jobs.queries.listing import every_job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.relay import Relay
-from coord.workers.pipelines.results import named_results
 from coord.workers.pipelines.run import StageState
 from coord.workers.pipelines.spec import Stage
 from coord.workers.pipelines.store import PipelineStore

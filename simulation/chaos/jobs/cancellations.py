@@ -15,10 +15,10 @@ from coord.errors import CoordError
 from coord.protocol.model import Cause, Event, EventKind
 from coord.recipes.parts.timer import WallTimer
 from coord.workers.functions.call import Call
-from coord.workers.functions.stages import listed
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.building.stages import listed
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.stops import read_notice

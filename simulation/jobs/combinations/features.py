@@ -7,9 +7,9 @@ from itertools import combinations
 from coord.errors import Misuse
 from coord.workers.app.app import App
 from coord.workers.flows.async_flow import AsyncFlow
-from coord.workers.functions.stages import listed
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.calls.options import Unique
+from coord.workers.pipelines.building.stages import listed
 from coord.workers.schedules.checks import check_schedule
 from coord.workers.schedules.schedule import Every, schedule_for
 from simulation.cluster.violation import Violation

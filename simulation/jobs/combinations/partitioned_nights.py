@@ -21,11 +21,11 @@ from zoneinfo import ZoneInfo
 
 from coord.errors import Refused
 from coord.workers.functions.context import Context, NoRetry
-from coord.workers.functions.pipeline_builder import PipelineBuilder
 from coord.workers.gates.conditions import AllOf, Approval, RunDone, all_done
 from coord.workers.jobs.calls.order import Order
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.states import State
+from coord.workers.pipelines.building.pipeline_builder import PipelineBuilder
 from coord.workers.pipelines.run import Run, StageState
 from coord.workers.testing.kit import Kit
 from simulation.cluster.campaign import Outcome

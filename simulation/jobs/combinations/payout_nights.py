@@ -21,10 +21,10 @@ from coord.errors import Refused
 from coord.workers.doctor.facts import find_facts
 from coord.workers.doctor.findings import findings
 from coord.workers.functions.context import Context, NoRetry, Retry
-from coord.workers.functions.pipeline_builder import PipelineBuilder
 from coord.workers.gates.conditions import AnyOf, Approval, RunTime, all_done
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.states import State
+from coord.workers.pipelines.building.pipeline_builder import PipelineBuilder
 from coord.workers.testing.kit import Kit
 from simulation.cluster.campaign import Outcome
 from simulation.cluster.violation import Violation

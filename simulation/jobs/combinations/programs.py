@@ -23,7 +23,6 @@ from coord.workers.errors import (
     UnknownJob,
     UnknownSchedule,
 )
-from coord.workers.functions.stages import listed
 from coord.workers.gates.conditions import Condition, Signal, Size
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import JobId, encode_outcome
@@ -31,6 +30,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
+from coord.workers.pipelines.building.stages import listed
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore

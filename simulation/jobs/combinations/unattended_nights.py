@@ -18,8 +18,8 @@ from zoneinfo import ZoneInfo
 
 from coord.errors import Refused
 from coord.workers.functions.context import Context, NoRetry
-from coord.workers.functions.pipeline_builder import PipelineBuilder
 from coord.workers.gates.conditions import AllOf, AnyOf, Approval, RunDone, RunTime, all_done
+from coord.workers.pipelines.building.pipeline_builder import PipelineBuilder
 from coord.workers.testing.kit import Kit
 from coord.workers.timetable.intervals import Cause
 from simulation.cluster.campaign import Outcome

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from coord.errors import Misuse
+from coord.workers import job_reasons
 from coord.workers.gates import chore, condition_reads, released
 from coord.workers.gates.conditions import QueueSize
 from coord.workers.jobs.calls import order
@@ -17,7 +18,6 @@ from coord.workers.jobs.lifecycle.transitions import PendingTxn, admit_if
 from coord.workers.limits import chore as admission
 from coord.workers.limits import queue_access
 from coord.workers.limits.revoker import Revoker
-from coord.workers.pipelines import job_explanation
 from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.scheduler import deadlines
 from coord.workers.schedules.scheduler import plan as schedule_plan
@@ -109,7 +109,7 @@ def _pause_is_not_explained(patch: pytest.MonkeyPatch) -> None:
     async def nothing_closes(*_: object) -> dict[str, str]:
         return {}
 
-    patch.setattr(job_explanation, "find_queue_blockers", nothing_closes)
+    patch.setattr(job_reasons, "find_queue_blockers", nothing_closes)
 
 
 def _deployment_undoes_edits(patch: pytest.MonkeyPatch) -> None:

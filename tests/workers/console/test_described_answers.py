@@ -7,10 +7,10 @@ import pytest
 
 from coord.workers.formatting.gate_text import explanation_json as gate_json
 from coord.workers.formatting.pipeline_text import explanation_json, run_json
-from coord.workers.functions.json_form import as_json
 from coord.workers.gates.conditions import Evaluation, Signal
 from coord.workers.gates.explanation import GateExplanation
 from coord.workers.gates.gate import Gate, GateState
+from coord.workers.json_form import as_json
 from coord.workers.pipelines.explanation import PipelineExplanation, StageExplanation
 from coord.workers.pipelines.run import Run, StageRun
 from coord.workers.worker_registry import WorkerEntry

@@ -6,7 +6,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coord.workers.functions.json_form import as_json
 from coord.workers.gates.conditions import (
     AllOf,
     AnyOf,
@@ -28,6 +27,7 @@ from coord.workers.gates.conditions import (
 from coord.workers.gates.gate import Gate, GateEvent, GateState
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
+from coord.workers.json_form import as_json
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.stops import cancel_steps

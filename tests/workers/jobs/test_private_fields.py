@@ -8,11 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from coord.protocol.model import KeyValue
-from coord.workers.functions.json_form import as_json
 from coord.workers.jobs.calls.options import OPTIONS
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome, decode_job, encode_job
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
+from coord.workers.json_form import as_json
 from tests.releases.shop_site import PREVIOUS
 
 NEW_PUBLIC_FIELDS = {f"Job.{option}" for option in OPTIONS}

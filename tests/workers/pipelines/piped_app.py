@@ -4,8 +4,8 @@ from pathlib import Path
 
 from coord.workers.app.app import App
 from coord.workers.functions.context import Context
-from coord.workers.functions.stages import listed, template
 from coord.workers.gates.conditions import Signal
+from coord.workers.pipelines.building.stages import listed, template
 from coord.workers.pipelines.spec import Collect, ForEach, Pipeline, Stage
 
 app = App("tcp://127.0.0.1:1")

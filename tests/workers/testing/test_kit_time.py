@@ -6,10 +6,10 @@ import pytest
 
 from coord.errors import Misuse
 from coord.workers import Context, State, Unique
-from coord.workers.functions.stages import listed, template
 from coord.workers.gates.conditions import Signal
 from coord.workers.jobs.job import Job
 from coord.workers.limits.rule import Rule
+from coord.workers.pipelines.building.stages import listed, template
 from coord.workers.pipelines.run import RunState
 from coord.workers.pipelines.spec import Collect, Pipeline, Stage
 from coord.workers.schedules.schedule import Cron, Schedule

@@ -9,9 +9,9 @@ from coord.errors import Misuse
 from coord.workers import App, BadArguments, Job, Kit
 from coord.workers.formatting.redaction import redacted
 from coord.workers.functions.catalog import Catalog
-from coord.workers.functions.pipeline_data import pipeline_from
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fields.depth import DEPTH_MAX, is_too_deep
+from coord.workers.pipelines.building.pipeline_data import pipeline_from
 
 pytestmark = pytest.mark.quick
 

@@ -22,11 +22,11 @@ from coord.errors import Misuse
 from coord.workers import App, BadArguments, Flow, Kit, State
 from coord.workers.flows.identity import Hasher
 from coord.workers.functions.catalog import Catalog
-from coord.workers.functions.pipeline_data import pipeline_from
 from coord.workers.jobs.fields import type_notes
 from coord.workers.jobs.fields.type_notes import NOTE_HEADER, comparable_notes, notes_of
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.lifecycle.durable import mark_of
+from coord.workers.pipelines.building.pipeline_data import pipeline_from
 from coord.workers.schedules.settings import settings_of, shown_settings
 from coord.workers.values.note_reader import read_with_note
 

@@ -14,9 +14,9 @@ from coord.workers.console.console import console_of
 from coord.workers.console.operation import JsonObject, operation
 from coord.workers.formatting.gate_text import explanation_json, gate_json
 from coord.workers.formatting.redaction import restored
-from coord.workers.functions.json_form import as_json
 from coord.workers.gates.conditions import Condition
 from coord.workers.gates.gate import Gate
+from coord.workers.json_form import as_json
 
 # A listing explains the conditions of this many gates. The rest show only their state.
 EXPLAINED_MAX = 100

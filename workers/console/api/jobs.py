@@ -38,7 +38,6 @@ from coord.workers.formatting.pipeline_text import explanation_json
 from coord.workers.formatting.redaction import redacted, redacted_pipeline
 from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.functions.job_progress import read_shown_progress
-from coord.workers.functions.json_form import as_json
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
@@ -61,6 +60,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.json_form import as_json
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.schedules.edits.retries import find_retry_objection
 from coord.workers.worker_registry import current_job, read_entry

@@ -27,13 +27,13 @@ from coord.workers.doctor.approvals import read_awaited_signals
 from coord.workers.formatting.pipeline_text import explanation_json, review_json, run_json
 from coord.workers.formatting.redaction import redacted_pipeline
 from coord.workers.functions.catalog import Catalog
-from coord.workers.functions.pipeline_data import pipeline_from
 from coord.workers.gates.conditions import Approval, leaves
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.receipts import created_id
 from coord.workers.jobs.run_info import local_time
 from coord.workers.pipelines import spec as pipeline_spec
+from coord.workers.pipelines.building.pipeline_data import pipeline_from
 from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.gating.outdated import read_outdated_reason
 from coord.workers.pipelines.review import read_review

@@ -8,8 +8,8 @@ from coord.workers.actions.plan import Plan
 from coord.workers.actions.queues import plan_pause, plan_resume
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import JsonObject, operation
-from coord.workers.functions.json_form import as_json
 from coord.workers.jobs.queries.queues import QueueView
+from coord.workers.json_form import as_json
 from coord.workers.limits.rule import Limit, check_rule_name
 from coord.workers.limits.store import LimitView
 from coord.workers.overview.demand import read_demand

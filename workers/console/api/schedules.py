@@ -12,6 +12,7 @@ from starlette.requests import Request
 
 from coord.client import ops
 from coord.errors import CoordError, Misuse, Refused
+from coord.workers import json_form
 from coord.workers.actions import schedule_runs
 from coord.workers.actions.plan import Plan
 from coord.workers.actions.schedule_runs import describe_schedule, describe_sending
@@ -50,7 +51,6 @@ from coord.workers.formatting.schedule_text import (
     rule_words,
     version_json,
 )
-from coord.workers.functions import json_form
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.shapes import shape_of
 from coord.workers.jobs.fields.encoded import marks_of, split_encoded

@@ -17,7 +17,7 @@ from coord.workers.console.operation import (
     Operation,
     operation,
 )
-from coord.workers.functions.json_form import as_json
+from coord.workers.json_form import as_json
 from coord.workers.overview.reader import ask_members
 from coord.workers.overview.text import member_json
 from coord.workers.worker_registry import (

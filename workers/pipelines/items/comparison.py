@@ -21,6 +21,7 @@ from attrs import define, field, frozen
 
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.calls.result_references import is_reference
 from coord.workers.jobs.fields.encoded import MARK
 from coord.workers.jobs.fields.stage_note import StageNote
 from coord.workers.jobs.fields.templates import filled
@@ -35,7 +36,6 @@ from coord.workers.jobs.lifecycle.item_records import (
     records_prefix,
 )
 from coord.workers.pipelines.other_runs import OtherRuns
-from coord.workers.pipelines.results import is_reference
 from coord.workers.pipelines.run import Run, StageHistory
 from coord.workers.pipelines.spec import JobTemplate, Stage
 

@@ -18,11 +18,11 @@ from coord.aliases import alias_of, unit_of
 from coord.durations import exact_text
 from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog, guess
-from coord.workers.functions.json_form import as_json
 from coord.workers.functions.shapes import ANY, shape_of
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.encoded import SEAL, split_encoded
 from coord.workers.jobs.fields.secret_patterns import HIDDEN
+from coord.workers.json_form import as_json
 from coord.workers.reconcile.merge import ABSENT, same
 from coord.workers.schedules.job_settings import readable_args
 from coord.workers.schedules.message import has_secret

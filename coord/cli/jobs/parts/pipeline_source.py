@@ -9,7 +9,7 @@ import click
 from coord.cli.jobs.parts.data_files import DataFile
 from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
-from coord.workers.functions.pipeline_data import encoded_pipeline, pipeline_from
+from coord.workers.pipelines.building.pipeline_data import encoded_pipeline, pipeline_from
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.reconciler import collecting
 

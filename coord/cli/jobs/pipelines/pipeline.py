@@ -33,10 +33,10 @@ from coord.workers.formatting.pipeline_text import (
     run_json,
     run_row,
 )
-from coord.workers.functions.json_form import as_json
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import local_time
 from coord.workers.jobs.store import JobStore
+from coord.workers.json_form import as_json
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.job_repair import plan_give_up
 from coord.workers.pipelines.run import RUN_ENDED, Run

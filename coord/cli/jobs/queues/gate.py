@@ -18,11 +18,11 @@ from coord.errors import ErrorCode, Unavailable
 from coord.workers.actions.gates import plan_remove
 from coord.workers.formatting.gate_text import COLUMNS, explanation_json, gate_json, gate_row
 from coord.workers.formatting.job_text import when
-from coord.workers.functions.json_form import as_json
 from coord.workers.gates.conditions import signal_names_of
 from coord.workers.gates.gate import Gate, GatePlaces, GateState
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.store import JobStore
+from coord.workers.json_form import as_json
 
 
 @click.group(name="gate")

@@ -38,9 +38,9 @@ from coord.workers.formatting.run_text import (
     record_row,
     runs_text,
 )
-from coord.workers.functions.json_form import as_json
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.jobs.run_info import due_text
+from coord.workers.json_form import as_json
 from coord.workers.schedules.schedule import BACKFILL_MAX
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
 from coord.workers.schedules.store import ScheduleStore

@@ -13,8 +13,8 @@ from coord.cli.jobs.schedules.schedule_options import GivenOptions, schedule_opt
 from coord.cli.option_help import CommonFirstCommand
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.recipes.parts.timer import WallTimer
+from coord.workers import json_form
 from coord.workers.formatting.schedule_text import COLUMNS, as_json, line, row, zone_of
-from coord.workers.functions import json_form
 from coord.workers.schedules.checks import check_schedule
 from coord.workers.schedules.pauses.gaps import copy_of
 from coord.workers.schedules.schedule import Schedule

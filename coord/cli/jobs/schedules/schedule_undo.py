@@ -8,7 +8,7 @@ from coord.cli.jobs.parts.schedule_store import STOP_RUNS, print_edit, signed, w
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import Refused
 from coord.workers.formatting.schedule_text import changes, rule_text, who
-from coord.workers.functions.json_form import as_json
+from coord.workers.json_form import as_json
 from coord.workers.schedules.bulk_actions.actions import ActionResult
 from coord.workers.schedules.edits.removed import RemovedSchedule
 from coord.workers.schedules.store import ScheduleStore

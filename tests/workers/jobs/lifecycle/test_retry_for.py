@@ -24,12 +24,12 @@ from coord.workers import (
 )
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.function import JobType
-from coord.workers.functions.pipeline_data import pipeline_as_data, pipeline_from
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL, level_of
 from coord.workers.jobs.job import decode_job, encode_job, wait_ms
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts, retry_time
+from coord.workers.pipelines.building.pipeline_data import pipeline_as_data, pipeline_from
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.run import decode_pipeline, encode
 from coord.workers.pipelines.spec import JobTemplate

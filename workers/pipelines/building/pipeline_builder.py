@@ -14,9 +14,9 @@ from coord.workers.errors import BadArguments
 from coord.workers.functions.call import Call, refuse_non_calls
 from coord.workers.functions.foreign_tasks import ForeignTask, job_type_of
 from coord.workers.functions.function import JobType
-from coord.workers.functions.placeholder import Placeholder, refuse_nested
-from coord.workers.functions.stages import listed, template_with
 from coord.workers.gates.conditions import Condition, Timeout
+from coord.workers.pipelines.building.placeholder import Placeholder, refuse_nested
+from coord.workers.pipelines.building.stages import listed, template_with
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.spec import (

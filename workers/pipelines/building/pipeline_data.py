@@ -9,15 +9,15 @@ import msgspec
 from coord.aliases import resolved_data
 from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
-from coord.workers.functions.stages import (
+from coord.workers.jobs.calls.options import JobOptions
+from coord.workers.jobs.fields.encoded import split_encoded
+from coord.workers.jobs.fields.type_notes import as_input_tags
+from coord.workers.pipelines.building.stages import (
     needs_unique_warning,
     stage_call,
     unique_warning,
     with_codecs,
 )
-from coord.workers.jobs.calls.options import JobOptions
-from coord.workers.jobs.fields.encoded import split_encoded
-from coord.workers.jobs.fields.type_notes import as_input_tags
 from coord.workers.pipelines.checks import check_stage_count
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage, map_calls
 

@@ -8,7 +8,7 @@ import pytest
 from coord.workers import App, PipelineBuilder, Unique, listed, template
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.function import JobType
-from coord.workers.functions.pipeline_data import pipeline_from
+from coord.workers.pipelines.building.pipeline_data import pipeline_from
 
 pytestmark = pytest.mark.quick
 

@@ -4,9 +4,9 @@ import pytest
 
 from coord.errors import Misuse
 from coord.workers.app.app import App
-from coord.workers.functions.stages import listed, template
 from coord.workers.jobs.calls.options import Unique
 from coord.workers.jobs.job import Backoff
+from coord.workers.pipelines.building.stages import listed, template
 from coord.workers.pipelines.run import decode_pipeline, encode
 from coord.workers.pipelines.spec import CheckedCall, JobTemplate, Pipeline, Stage
 
