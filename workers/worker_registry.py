@@ -24,7 +24,7 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.queue_patterns import is_served
 
-OLDEST_PEER = (0, 11)  # the oldest release whose workers can run alongside this one
+OLDEST_PEER = (0, 12)  # the oldest release whose workers can run alongside this one
 JOBS_LISTED_MAX = 50
 _SLOTS = "slots="
 KINDS_MAX = 16  # kinds of left jobs in the first read of a queue

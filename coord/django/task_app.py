@@ -18,7 +18,6 @@ from coord.django.signatures import (
     TaskSignature,
     arguments_for_keys,
     explain_misfit,
-    pack,
     parameters_text,
     positional_names,
 )
@@ -41,13 +40,10 @@ from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.functions.runnable import Runnable
 from coord.workers.functions.task_arguments import PACKED
 from coord.workers.jobs.calls.options import JobOptions
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.kind import Definition
 from coord.workers.schedules.schedule import Schedule, When
-
-_NAMED_ARGUMENTS_LEVEL = 8
 
 
 @attrs.frozen
@@ -222,13 +218,9 @@ class TaskApp(App):
         /,
         **settings: Any,
     ) -> Definition[Schedule]:
-        """Store a task's arguments by name, for people to edit, once all workers can run that."""
-        if isinstance(call, Call) and (task := self._tasks.get(call.name)):
-            level = FormatLevel((await self.store()).client, self.places)
-            if await level.is_reached(_NAMED_ARGUMENTS_LEVEL):
-                call = attrs.evolve(call, args=by_name(call.args))
-            elif call.args.keys().isdisjoint(PACKED):
-                call = attrs.evolve(call, args=pack(task, (), call.args))
+        """Store a task's arguments by name, for people to edit."""
+        if isinstance(call, Call) and call.name in self._tasks:
+            call = attrs.evolve(call, args=by_name(call.args))
         return await super()._definition(manifests, name, when, call, zone, **settings)
 
     @property

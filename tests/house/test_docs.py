@@ -125,10 +125,8 @@ def test_every_link_to_a_heading_finds_it(project_files: list[str]) -> None:
 def test_only_the_upgrade_page_names_other_versions(project_files: list[str]) -> None:
     major, minor, _ = VERSION.split(".")
     earlier = "|".join(map(str, range(1, int(minor))))
-    # A figure says what it was measured with.
-    version = re.compile(
-        rf"(?<!Measured with coord )(?<![\w.]){major}\.(?:{earlier})\.\d\b(?!\.\d)"
-    )
+    # A figure says what it was measured with. Every release of coord ends in .0, unlike libraries.
+    version = re.compile(rf"(?<!Measured with coord )(?<![\w.]){major}\.(?:{earlier})\.0\b(?!\.\d)")
     assert version.search("since 0.1.0.")
     named = [
         f"{path}: {found}"

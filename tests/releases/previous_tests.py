@@ -17,7 +17,7 @@ import tomllib
 from collections import defaultdict
 from pathlib import Path
 
-TESTS_COMMIT = "d8586b5bb"
+TESTS_COMMIT = "388a96ce9"
 """The source of the tests: the previous release, or a later commit with the same behaviour.
 
 The tests use internal names, so after a large renaming or cleanup they come from its last commit.

@@ -12,8 +12,8 @@ from pathlib import Path
 from coord.testing.local_cluster import stop
 
 ROOT = Path(__file__).resolve().parents[2]
-PREVIOUS_COMMIT = "fcfdf372"
-PREVIOUS = ROOT / "tests/golden/releases/0.11.0"
+PREVIOUS_COMMIT = "388a96ce"
+PREVIOUS = ROOT / "tests/golden/releases/0.12.0"
 PATIENCE_S = 200
 _WITH_CHEAP_HASHES = """
 import runpy, coord.auth.scram
@@ -67,7 +67,7 @@ class ShopSite:
             stop(process)
 
     def worker(self, code: Path, name: str, *options: str):
-        queues = "default,batch,mail,load,shelves,sales"
+        queues = "default,batch,mail,load,shelves,sales,pushes"
         words = ("worker", "start", "-A", "shop", "-Q", queues, "-c", "1")
         return self.running(code, *words, "-n", name, "--ttl", "60", *options, user="worker")
 

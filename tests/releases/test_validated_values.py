@@ -80,17 +80,15 @@ def test_waiting_work_goes_to_this_release_and_back(previous_release, tmp_path):
     finally:
         fleet.end()
 
-    # A price arrives as 100 cents, or as 10,000 where the previous release has read it first. The
-    # result of a child is read in that way while that release may replay the function.
     assert sorted(site.effects()) == [
-        "begun-new 0 [100, 10000, 100]",
-        "begun-new 1 [100, 10000, 100, 10000]",
-        "begun-new 2 [100, 10000, 100, 10000, 100]",
-        "begun-new-child 100",
-        "begun-old 0 [10000, 10000, 10000]",
-        "begun-old 1 [10000, 10000, 10000, 100]",
-        "begun-old 2 [10000, 10000, 10000, 100, 100]",
-        "begun-old-child 1000000",
-        "bill-stored-new 10000",
-        "bill-stored-old 10000",
+        *(
+            line
+            for name in ("begun-new", "begun-old")
+            for line in (
+                *(f"{name} {stage} {[100] * (stage + 3)}" for stage in range(3)),
+                f"{name}-child 100",
+            )
+        ),
+        "bill-stored-new 100",
+        "bill-stored-old 100",
     ]

@@ -1,14 +1,12 @@
 """One problem or waiting approval, as it is stored and sent."""
 
 from collections.abc import Sequence
-from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
 
 from coord.doctor.finding import Subject
 from coord.workers.doctor.approvals import APPROVAL
-from coord.workers.jobs.fields.stored_fields import Since
 
 SEVERITIES = ("error", "warning", APPROVAL)
 EXAMPLES = 3  # how many similar things a message names
@@ -37,11 +35,11 @@ class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
     extent: tuple[int, ...] = ()
     cause: str = ""
     is_acknowledged: bool = False
-    kinds: Annotated[tuple[str, ...], Since(8)] = ()
+    kinds: tuple[str, ...] = ()
     series: str = ""
     expires_unix_ms: int = 0
-    count: Annotated[int, Since(8)] = 0
-    summary: Annotated[str, Since(8)] = ""
+    count: int = 0
+    summary: str = ""
 
     @property
     def subject(self) -> Subject:

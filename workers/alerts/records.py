@@ -1,12 +1,9 @@
 """The stored record of what one receiver knows about one alert."""
 
-from typing import Annotated
-
 import msgspec
 
 from coord.workers.alerts.alert import Alert
 from coord.workers.doctor.backlog import HOUR_MS
-from coord.workers.jobs.fields.stored_fields import Since
 
 FIRST_PAUSE_MS = HOUR_MS
 
@@ -37,9 +34,9 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     is_silenced: bool = False
     incidents: tuple[str, ...] = ()
     seen_extent: tuple[int, ...] = ()
-    has_new_kind: Annotated[bool, Since(8)] = False
-    pause_ms: Annotated[int, Since(8)] = FIRST_PAUSE_MS
-    pause_unix_ms: Annotated[int, Since(8)] = 0
+    has_new_kind: bool = False
+    pause_ms: int = FIRST_PAUSE_MS
+    pause_unix_ms: int = 0
 
 
 Updates = dict[str, Record | None]

@@ -257,7 +257,7 @@ class Codecs:
         with suppress(Undecodable):
             if self.decode_checkpoint(job, previous) == position:
                 return previous
-        if not self.covers_output or self.space_rules.has_older_workers:
+        if not self.covers_output:
             return position
         return str(self.encode(job, _CHECKPOINT, position))
 

@@ -7,7 +7,7 @@ from the same file on the same machine. Any other application must leave the sou
 
 import socket
 from collections.abc import Iterable
-from typing import ClassVar, Self
+from typing import Self
 
 import msgspec
 
@@ -24,7 +24,6 @@ class Owner(msgspec.Struct, frozen=True, kw_only=True):
         host, file: where the application is created; the file is "" if it is unknown.
     """
 
-    since: ClassVar[int] = 8  # written at any level, because older workers never read its key
     functions: tuple[str, ...]
     host: str
     file: str

@@ -102,12 +102,6 @@ class AwaitJob(msgspec.Struct, frozen=True, array_like=True, tag=22):
     until_unix_ms: int
 
 
-class CheckLevel(msgspec.Struct, frozen=True, array_like=True, tag=21):
-    """Ask whether every live worker knows a format level."""
-
-    level: int
-
-
 class CancelChildren(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """Cancel unfinished children except the `spared` ones; return those still stopping.
 
@@ -174,7 +168,7 @@ class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 Request = (
-    Write | Append | Load | Peek | Enqueue | Collect | AwaitJob | CheckLevel | CancelChildren
+    Write | Append | Load | Peek | Enqueue | Collect | AwaitJob | CancelChildren
     | Limit | StepStarted | Leave
 )  # fmt: skip
 
@@ -197,7 +191,7 @@ class Answer(msgspec.Struct, frozen=True, array_like=True):
         taken_by: for Enqueue, the job that has the unique key of a child.
         cancel: the reason, once the cancellation of the job was requested.
         refusal: why the request was not carried out; the run must end.
-        is_reached: for CheckLevel, the answer; for AwaitJob, whether the job's run has ended.
+        is_reached: for AwaitJob, whether the job's run has ended.
     """
 
     number: int

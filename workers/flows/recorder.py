@@ -37,7 +37,6 @@ from coord.workers.flows.messages import (
     AwaitJob,
     CancelChildren,
     Change,
-    CheckLevel,
     Collect,
     Edit,
     Enqueue,
@@ -568,8 +567,6 @@ class Recorder:
                 work = partial(self._collect, keys, request)
             case AwaitJob():
                 work = partial(self._await_job, held, request)
-            case CheckLevel():
-                work = partial(self._check_level, request)
             case _:
                 assert isinstance(request, CancelChildren)
                 work = partial(self._cancel_children, keys, request)
@@ -619,9 +616,6 @@ class Recorder:
         finally:
             flow_claim.job_wait = None
         return Answer(0, is_reached=has_ended)
-
-    async def _check_level(self, check: CheckLevel) -> Answer:
-        return Answer(0, is_reached=await self._store.job_space.levels.is_reached(check.level))
 
     async def _peek(self, keys: FlowKeys, peek: Peek) -> Answer:
         """Read the next signal with a name, without consuming it."""

@@ -8,13 +8,11 @@ record belongs to is decided by its fields, in `replay.matching`.
 
 from collections.abc import Mapping
 from enum import IntEnum
-from typing import Annotated
 
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.flows import note_codes
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JournalLine
 
@@ -161,8 +159,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     idle_order: int = 0
     note_code: str = ""
     diverged_step: str = ""
-    is_unintended: Annotated[bool, Since(8, is_optional=True)] = False
-    awaited_type: Annotated[str, Since(8, is_optional=True)] = ""
+    is_unintended: bool = False
+    awaited_type: str = ""
 
     @property
     def code(self) -> str:

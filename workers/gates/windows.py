@@ -35,7 +35,6 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.run_info import RunInfo
 
-OWN_OPENINGS_LEVEL = 8
 DEAD_COUNTED = 100  # for a NoneDead, whose explanation names their number
 
 CountedLeaf = QueueSize | NoneDead

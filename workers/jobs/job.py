@@ -8,7 +8,7 @@ import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from itertools import chain
-from typing import TYPE_CHECKING, Annotated, Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -20,7 +20,6 @@ from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.fields.private_fields import public_fields, without_private
 from coord.workers.jobs.fields.stage_note import StageNote
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.type_notes import NOTE_HEADER, as_input_headers, notes_in_headers
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
@@ -133,7 +132,7 @@ class Backoff(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omi
     factor: float = 2.0
     max_ms: int = 600_000
     jitter: float = 0.2
-    patient: Annotated[bool, Since(8, is_optional=True)] = False
+    patient: bool = False
     if TYPE_CHECKING:
         base: Duration = ALIAS
         max: Duration = ALIAS
@@ -195,7 +194,7 @@ class Attempt(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     ended_unix_ms: int = 0
     log: str = ""
     cause_code: str = ""
-    _error_class: Annotated[str, Since(8, is_optional=True)] = ""  # the path, for a Django task
+    _error_class: str = ""  # the path, for a Django task
 
 
 class JournalLine(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -313,11 +312,11 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     # The name of a new bookkeeping field begins with an underscore; see `private_fields`.
     _type_notes: dict[str, str] = {}  # by argument
     _reads_type_notes: bool = False  # see `durable.Mark`
-    _applies_job_options: Annotated[bool, Since(8, is_optional=True)] = False  # see `durable.Mark`
-    _patience_end_unix_ms: Annotated[int, Since(8, is_optional=True)] = 0  # set by its schedule
-    _stage_note: Annotated[StageNote | None, Since(8)] = None
-    _spawned_in: Annotated[str, Since(8, is_optional=True)] = ""  # a `run_jobs.run_key`
-    _resumed_revision: Annotated[int, Since(8, is_optional=True)] = 0  # it passes earlier stops
+    _applies_job_options: bool = False  # see `durable.Mark`
+    _patience_end_unix_ms: int = 0  # set by its schedule
+    _stage_note: StageNote | None = None
+    _spawned_in: str = ""  # a `run_jobs.run_key`
+    _resumed_revision: int = 0  # it passes earlier stops
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         retry_for: Duration = ALIAS
@@ -448,7 +447,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     _may_have_run_twice: bool = False
     _type_note: str = ""  # of the result
     _type_notes: dict[str, str] | None = None  # of `args`
-    _has_read_key: Annotated[bool, Since(8)] = False  # only for a job whose end is recorded
+    _has_read_key: bool = False  # only for a job whose end is recorded
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield (name, value) pairs, so that `dict(outcome)` can be serialized as JSON."""

@@ -652,11 +652,6 @@ class Places:
         return self.features + b"@recording"
 
     @property
-    def sessions(self) -> bytes:
-        """The prefix of the tombstones of live workers up to 0.6.0; nothing reads them."""
-        return self.features + b"@living/"
-
-    @property
     def tombstones(self) -> bytes:
         """The prefix of worker tombstones whose leases have ended. Workers delete them."""
         return self.features + b"@ended/"

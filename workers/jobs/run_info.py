@@ -6,7 +6,7 @@ Like the context of a trace, the run travels in a header, from a job to the jobs
 import hashlib
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
-from typing import Annotated, Any, Literal
+from typing import Any, Literal
 
 import msgspec
 
@@ -15,7 +15,6 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import TxnOp
 from coord.workers.jobs.fields.headers import RUN, SCHEDULE_RULE
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.fields.zones import in_zone
@@ -117,7 +116,7 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     cause: str = "run"
     covered: Period | None = None
     _was_period_added: bool = False
-    _merges_days: Annotated[bool, Since(8)] = False  # see `scheduler.merging`
+    _merges_days: bool = False  # see `scheduler.merging`
 
     @property
     def period(self) -> Period:

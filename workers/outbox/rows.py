@@ -277,13 +277,13 @@ def _placeholders(count: int) -> str:
 
 
 class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The text of a row. Exactly one of the fields from `job` to `level_8` has the stored job.
+    """The text of a row. Exactly one of the fields from `job` to `level_9` has the stored job.
 
     Attributes:
         job: the job, if it is JSON.
         packed: the job in Base64, if it is not JSON.
-        level_4, level_5, level_6, level_7: the same as `level_8`, in rows of earlier releases.
-        level_8: the job in Base64, if it needs that format level. The writer of a row cannot ask
+        level_4 to level_8: the same as `level_9`, in rows of earlier releases.
+        level_9: the job in Base64, if it needs that format level. The writer of a row cannot ask
             the cluster for its level, and an older relay would enqueue the job without checking.
             Such a relay does not know this field, so it finds no job and sets the row aside.
         legacy_unique: see `NewJob`.
@@ -299,8 +299,9 @@ class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
     level_5: str = ""
     level_6: str = ""
     level_7: str = ""
-    level_8: Annotated[str, Since(8)] = ""
-    legacy_unique: Annotated[tuple[str, str] | None, Since(8, is_optional=True)] = None
+    level_8: str = ""
+    legacy_unique: tuple[str, str] | None = None
+    level_9: Annotated[str, Since(9)] = ""
 
 
 def encode_row(new: NewJob, space: bytes) -> str:
@@ -310,7 +311,7 @@ def encode_row(new: NewJob, space: bytes) -> str:
         new.queue, new.priority, new.when_taken, new.wait_max_ms, legacy_unique=new.legacy_unique
     )
     if any(newer_parts(new.job)):
-        row = replace(row, level_8=base64.b64encode(value).decode())
+        row = replace(row, level_9=base64.b64encode(value).decode())
     elif value[:1] == b"{":
         row = replace(row, job=value.decode())
     else:
@@ -326,7 +327,7 @@ def decode_row(text: str) -> NewJob | None:
     try:
         row = msgspec.json.decode(text, type=_Row)
         hidden = row.level_4 or row.level_5 or row.level_6 or row.level_7 or row.level_8
-        job = decode_job(row.job.encode() or base64.b64decode(row.packed or hidden))
+        job = decode_job(row.job.encode() or base64.b64decode(row.packed or row.level_9 or hidden))
     except (ValueError, TypeError, *UNREADABLE):
         return None
     if job is None:

@@ -7,7 +7,7 @@ from attrs import frozen
 
 from coord.protocol.requests import TxnOp
 from coord.workers.gates.conditions import SignalRecord
-from coord.workers.jobs.fields.stage_note import STAGE_NOTE_LEVEL, StageNote
+from coord.workers.jobs.fields.stage_note import StageNote
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.pipelines.items.comparison import Comparison, read_comparison
 from coord.workers.pipelines.items.vanished import build_vanished_op
@@ -49,8 +49,7 @@ class JobNotes:
             if name in signals and gated in spec.earlier_than(stage.name)
         }
         if history is None:
-            is_noted = approvals and await self._job_space.levels.is_reached(STAGE_NOTE_LEVEL)
-            return (lambda _: StageNote(approvals) if is_noted else None), ()
+            return (lambda _: StageNote(approvals) if approvals else None), ()
         note = StageNote(approvals, not history.refuses_keys, refuses_key=history.refuses_keys)
         if not stage.item_key:
             return (lambda _: note), ()

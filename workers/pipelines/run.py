@@ -11,14 +11,13 @@ from enum import Enum
 from functools import cached_property
 from itertools import compress
 from operator import is_not
-from typing import Annotated, Any, ClassVar
+from typing import Any
 
 import msgspec
 from attrs import define, evolve
 
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten, decode_as
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import (
@@ -94,8 +93,6 @@ class StageHistory(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         refuses_keys: whether its jobs must not get idempotency keys; see `items.history`.
     """
 
-    since: ClassVar[int] = 8
-
     revision: int = 0
     lacks_records: bool = False
     refuses_keys: bool = False
@@ -162,12 +159,12 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     needs_approval: bool = False
     _version_warning: str = ""  # why its data version has no effect
     # Set when it opens. With None, the ends of its jobs are not recorded.
-    _history: Annotated[StageHistory | None, Since(8)] = None
+    _history: StageHistory | None = None
     # Whether changed input has restarted it, and whether a person has asked for `again` since.
-    _is_recomputed: Annotated[bool, Since(8, is_optional=True)] = False
-    _may_repeat: Annotated[bool, Since(8, is_optional=True)] = False
+    _is_recomputed: bool = False
+    _may_repeat: bool = False
     # Whether a reviewer has rejected it or its period, so that no deadline opens it.
-    _was_rejected: Annotated[bool, Since(8, is_optional=True)] = False
+    _was_rejected: bool = False
 
     @property
     def has_started(self) -> bool:
@@ -277,9 +274,9 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
     _baseline: Baseline | None = None
     _versions: DataVersions = NO_VERSIONS
     # The change of its input for which it was last repaired.
-    _outdated_by: Annotated[str, Since(8, is_optional=True)] = ""
+    _outdated_by: str = ""
     # The run that has replaced it, if a person has decided that it continues anyway.
-    _continues_despite: Annotated[str, Since(8, is_optional=True)] = ""
+    _continues_despite: str = ""
 
     @property
     def title(self) -> str:

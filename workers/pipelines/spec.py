@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cached_property
 from itertools import chain
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 import msgspec
 from msgspec.structs import asdict, astuple, replace
@@ -40,7 +40,6 @@ from coord.workers.jobs.calls.order import (
 )
 from coord.workers.jobs.fields.headers import exchange_headers
 from coord.workers.jobs.fields.partition_names import partition_name
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.fields.type_notes import add_note_headers
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
@@ -288,8 +287,8 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     on_timeout: Literal["fail", "skip"] = "fail"
     removes: tuple[str, ...] | None = None
     partition_days_ago: int = 0
-    item_key: Annotated[str, Since(8)] = ""
-    repeat: Annotated[bool, Since(8)] = False
+    item_key: str = ""
+    repeat: bool = False
 
     def __post_init__(self) -> None:
         as_seconds(self, "gate_timeout")

@@ -24,7 +24,6 @@ from coord.workers.gates.conditions import refuse_seconds, time_text, timeout_ms
 from coord.workers.jobs.admission.quota_usage import refuse_if_full
 from coord.workers.jobs.errors import QuotaExceeded
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.fields.stored_fields import DEFAULTS_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.interfaces import user_of
 from coord.workers.jobs.job import DAY_MS
@@ -41,7 +40,6 @@ from coord.workers.pipelines.spec import (
     JobTemplate,
     Pipeline,
     Stage,
-    without_patient_jobs,
 )
 from coord.workers.timetable.relative_time import resolve_relative
 
@@ -67,8 +65,6 @@ async def start(
     if once:
         check_name("once", once)
     await check_gates(job_space.client, job_space.places, pipeline)
-    if not await job_space.levels.is_reached(DEFAULTS_LEVEL):
-        pipeline = without_patient_jobs(pipeline)
     if info is not None:
         pipeline = fix_times(pipeline, info.due_unix_ms, info.zone)
     elif pipeline.has_run_times:

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.protocol.requests import Compare, TxnOp
-from coord.workers.jobs.fields.stage_note import STAGE_NOTE_LEVEL
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.pipelines.data_flow import REACTING
 from coord.workers.pipelines.gating.outdated import OutdatedSearch
@@ -63,15 +62,12 @@ class StageStarts:
         """Give each stage that opens its `StageHistory`; return the run and more operations."""
         if self.others is None or after.info is None:
             return after, []
-        is_recorded = await job_space.levels.is_reached(STAGE_NOTE_LEVEL)
         operations: list[TxnOp] = []
         for name in newly_opened(before, after):
-            history = None
-            if is_recorded or spec.stage(name).item_key:
-                history, history_ops = await read_history(
-                    job_space, pipeline, after, spec.stage(name), self.others
-                )
-                operations += history_ops
+            history, history_ops = await read_history(
+                job_space, pipeline, after, spec.stage(name), self.others
+            )
+            operations += history_ops
             after = after.with_stage(name, replace(after.stages[name], _history=history))
         assert after.info is not None
         for stage in map(spec.stage, _find_skipped_item_stages(spec, before, after)):

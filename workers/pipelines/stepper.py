@@ -15,7 +15,7 @@ from coord.errors import Misuse
 from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, RangeReply, TxnOp
-from coord.workers.gates.windows import OWN_OPENINGS_LEVEL, Opening, own_opening_key
+from coord.workers.gates.windows import Opening, own_opening_key
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
@@ -518,13 +518,12 @@ class Stepper:
         if new_run.info is None or not new_run.schedule:
             return guards, txn_ops
         space = self._places.space
-        levels = self._job_space.levels
         opening_ops: list[TxnOp] = []
         for name in _find_stages_done_waiting(snapshot, new_run)[:GATES_A_STEP]:
             opening_txn = snapshot.observed[name].step_to(new_run.stages[name])
             stage_run = new_run.stages[name]
             has_passed = stage_run.opened_unix_ms or stage_run.is_skipped_at_timeout
-            if opening_txn.ops and has_passed and await levels.is_reached(OWN_OPENINGS_LEVEL):
+            if opening_txn.ops and has_passed:
                 key = own_opening_key(space, new_run.info, snapshot.id, name)
                 opening_ops.append(Opening(stage_run.since_unix_ms, is_open=True).put(key))
             guards = [*guards, *opening_txn.compare]

@@ -10,7 +10,7 @@ msgpack if arguments contain bytes. The first byte distinguishes the two, as for
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 import msgspec
 
@@ -20,7 +20,6 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fields.encoded import MARK
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.type_notes import (
     add_note_headers,
     comparable_notes,
@@ -417,7 +416,7 @@ class Backfill(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     interval_starts: dict[int, int] = {}
     intervals: tuple[Interval, ...] = ()
     has_corrections: bool = False
-    _is_again: Annotated[bool, Since(8, is_optional=True)] = False  # for all its intervals
+    _is_again: bool = False  # for all its intervals
 
 
 class Deadline(msgspec.Struct, frozen=True):
@@ -470,10 +469,10 @@ class SheetLayout(msgspec.Struct, frozen=True, omit_defaults=True):
         name_prefix: what those names begin with, so that the first importer's role covers them.
     """
 
-    job: Annotated[str, Since(8, is_optional=True)] = ""
-    columns: Annotated[dict[str, str], Since(8, is_optional=True)] = {}
-    name_from: Annotated[tuple[str, ...], Since(8, is_optional=True)] = ()
-    name_prefix: Annotated[str, Since(8, is_optional=True)] = ""
+    job: str = ""
+    columns: dict[str, str] = {}
+    name_from: tuple[str, ...] = ()
+    name_prefix: str = ""
 
 
 class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -519,7 +518,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     occurrences: tuple[Occurrence, ...] = ()
     rolls_back: str = ""
     source: str | None = None
-    layout: Annotated[SheetLayout | None, Since(8, is_optional=True)] = None
+    layout: SheetLayout | None = None
 
 
 # --- encoding -------------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ the list of holes and the conditions that wait for another schedule all read it 
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 from enum import Enum
-from typing import Annotated, Any
+from typing import Any
 
 import msgspec
 from attrs import frozen
@@ -17,7 +17,6 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.keys import Places, is_pipeline_id
@@ -79,9 +78,9 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     stage: str = ""
     stands_for_unix_ms: int = 0
     covered: Period | None = None
-    merged_from_unix_ms: Annotated[int, Since(8)] = 0
-    _is_again: Annotated[bool, Since(8, is_optional=True)] = False  # a person has passed `again`
-    _outdated_by: Annotated[str, Since(8, is_optional=True)] = ""  # the change that it processes
+    merged_from_unix_ms: int = 0
+    _is_again: bool = False  # a person has passed `again`
+    _outdated_by: str = ""  # the change that it processes
 
     def includes(self, due_unix_ms: int) -> bool:
         """Tell whether the run is for a scheduled time, possibly together with others."""

@@ -18,7 +18,6 @@ from collections.abc import Sequence
 from coord.client.concurrency.tasks import unless
 from coord.errors import CoordError
 from coord.process.event_log import EventLog
-from coord.protocol.requests import TxnOp
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
@@ -32,7 +31,7 @@ from coord.workers.jobs.lifecycle.transitions import DueKind, due_put
 from coord.workers.jobs.store import JobStore
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker.children.child_pool import ChildPool, RunTimes
-from coord.workers.worker.claiming.claimer import Fetched, JobClaimer
+from coord.workers.worker.claiming.claimer import JobClaimer
 from coord.workers.worker.claiming.intake import Intake
 from coord.workers.worker.claiming.reclaim import reclaim
 from coord.workers.worker.committing.decision_writer import DecisionWriter
@@ -44,7 +43,6 @@ from coord.workers.worker.held_job import (
     Draw,
     HeldJob,
     PutBack,
-    Settlement,
     claim_of,
     interrupted,
 )
@@ -325,17 +323,3 @@ class WorkerSession:
     def on_flow_message(self, held: HeldJob, body: bytes) -> None:
         """Pass a request of a durable function to the recorder."""
         self._recorder.on_flow_message(held, body)
-
-    # --- kept because earlier releases promised these methods ---
-
-    def on_fetched(self, queue: str, fetched: Fetched) -> None:
-        """Add claimed jobs."""
-        self._intake.on_fetched(queue, fetched)
-
-    def release_ops(self, jobs: Sequence[HeldJob]) -> list[TxnOp]:
-        """Return the operations that are sent with the outcomes of jobs."""
-        return self._decision_writer.release_ops(jobs)
-
-    def on_settled(self, results: Sequence[Settlement]) -> None:
-        """Forget and count the jobs whose outcomes the store has answered."""
-        self._decision_writer.on_settled(results)

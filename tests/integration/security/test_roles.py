@@ -22,8 +22,9 @@ from coord.errors import ErrorCode, Refused
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.workers import App, Overlap, roles
 from coord.workers.builds.reports import read_builds
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.keys import Places
+from coord.workers.schedules.edits.kind import ScheduleKind
+from coord.workers.schedules.schedule import with_older_defaults
 from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.waiting import TIMEOUT_S, until, until_async
 
@@ -286,7 +287,9 @@ def test_an_enqueuer_repeats_a_declaration_that_has_the_previous_defaults(cluste
                 app.schedule(name, when, add, paused=True)
             return app.schedules.get(name).schedule
 
-    with patch.object(FormatLevel, "is_reached", AsyncMock(return_value=False)):
+    with patch.object(
+        ScheduleKind, "normalize", AsyncMock(side_effect=with_older_defaults)
+    ):  # as 0.11.0 stored it
         stored = declare("operator", "@daily")
     caplog.clear()
     assert declare("enqueuer", "@daily") == stored

@@ -22,7 +22,6 @@ from coord.workers.child_protocol import SNOOZE_LOG_CHARS_MAX, Snoozed
 from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.functions.handle import result_of
 from coord.workers.jobs.fields.tracebacks import headline
-from coord.workers.jobs.fleet.space_rules import SpaceRules
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lifecycle.error_kinds import kind_of
 from coord.workers.worker.held_job import HeldJob
@@ -101,14 +100,12 @@ def test_a_checkpoint_and_a_progress_message_are_hidden():
         assert handle.result() == {"after": "secret"}
 
 
-def test_a_checkpoint_changes_only_with_its_position_and_stays_readable_for_older_workers():
+def test_a_checkpoint_changes_only_with_its_position_and_may_be_plain():
     codecs = Codecs([Encryption(KEYS)])
     first = codecs.encode_checkpoint("f", "1", "")
     assert codecs.encode_checkpoint("f", "1", first) == first
     assert codecs.decode_checkpoint("f", codecs.encode_checkpoint("f", "2", first)) == "2"
     assert codecs.decode_checkpoint("f", '"of 0.11.0"') == '"of 0.11.0"'
-    codecs.space_rules = SpaceRules(has_older_workers=True)
-    assert codecs.encode_checkpoint("f", "2", first) == "2"
 
 
 def test_the_reason_of_a_cancellation_is_hidden_and_the_application_reads_it():

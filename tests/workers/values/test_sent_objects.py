@@ -24,7 +24,6 @@ from coord.workers.flows.identity import Hasher
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.fields import type_notes
 from coord.workers.jobs.fields.type_notes import NOTE_HEADER, comparable_notes, notes_of
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.lifecycle.durable import mark_of
 from coord.workers.pipelines.building.pipeline_data import pipeline_from
 from coord.workers.schedules.settings import settings_of, shown_settings
@@ -359,16 +358,8 @@ def test_a_dict_that_becomes_another_object_at_each_validation_is_enqueued_once(
         assert (handle.status().state, payments) == (State.DONE, [5])
 
 
-@pytest.mark.parametrize(
-    ("is_level_8", "cents", "journal_format"), [(True, 500, 5), (False, 50_000, 4)]
-)
-def test_a_durable_function_keeps_its_first_reading_of_a_result(
-    app, kit, monkeypatch, is_level_8, cents, journal_format
-):
+def test_a_durable_function_restores_the_result_of_a_child_in_every_replay(app, kit):
     readings = set()
-
-    async def is_reached(*_):
-        return is_level_8
 
     @app.job
     def quote() -> Price:
@@ -381,11 +372,9 @@ def test_a_durable_function_keeps_its_first_reading_of_a_result(
         flow.wait("never")
 
     handle = order.enqueue()
-    with monkeypatch.context() as patch:
-        patch.setattr(FormatLevel, "is_reached", is_reached)
-        kit.run()
+    kit.run()
     kit.advance(hours=1)
-    assert (readings, mark_of(handle.status().job).format) == ({cents}, journal_format)
+    assert (readings, mark_of(handle.status().job).format) == ({500}, 5)
 
 
 def test_journals_identify_the_newly_supported_types_as_before():

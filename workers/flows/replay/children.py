@@ -83,7 +83,6 @@ from coord.workers.values.classes import SCALARS
 from coord.workers.values.object_state import is_plain_value
 
 CHILDREN_AT_ONCE = 1_000  # per record of their ids, and per request for their outcomes
-_OLD_WORKER = "a worker below format level 8 could replay the durable function"
 CHILDREN_BYTES_MAX = 32 * 1024 * 1024  # in one message
 _WORK = (Kind.STEP, Kind.SLEEP, Kind.SIGNAL, Kind.RESULT, Kind.FIRST, Kind.POSITION)
 
@@ -423,23 +422,22 @@ class Children:
                     for job, _, outcome in found
                     if reads_notes and outcome and self._has_objects(outcome)
                 }
-                restores = bool(with_objects) and (yield from self._run.require_object_reader())
+                if with_objects:
+                    self._run.mark_objects_restored()
                 for job, stored, outcome in found:
                     if job not in self._outcome_names:
                         name = f"{task_calls.prefix.partition('/')[0]}/{ENDINGS}{job}"
                         self._outcome_names[job] = name
                         record = _build_outcome_record(stored, outcome, reads_notes=reads_notes)
-                        if job in with_objects and restores:
+                        if job in with_objects:
                             record = replace(record, format=OBJECT_JOURNAL_FORMAT)
-                        elif job in with_objects and outcome:
-                            warn_of_lost_types(f"job {outcome.name}: the result", _OLD_WORKER)
                         self._run.journal.keep(name, record, is_lazy=True)
         records = self._run.journal.records
         names = self._outcome_names
         return {job: records[names[job]].ended_unix_ms for job in jobs if job in names}
 
     def _has_objects(self, outcome: JobOutcome) -> bool:
-        """Tell whether version 0.11.0 might read another value from a job's result."""
+        """Tell whether a job's result might have objects that are restored without validation."""
         try:
             codecs = self._run.declared.codecs
             return has_sent_objects(

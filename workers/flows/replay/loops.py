@@ -5,7 +5,7 @@ a loop belong to its current round, until it saves or another loop begins. A loo
 forgets all loops that have begun since it did, which is how they nest.
 """
 
-from typing import Annotated, Any, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 from attrs import define
@@ -24,7 +24,6 @@ from coord.workers.flows.replay.compensation import Compensation
 from coord.workers.flows.replay.divergence import Divergence
 from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Wait
 from coord.workers.flows.replay.run import Checked, Run
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.lifecycle.durable import RECORDS
 from coord.workers.values.classes import field_names
 
@@ -48,7 +47,7 @@ class Progress(msgspec.Struct, array_like=True):
     opening: list[bytes] = []
     following: bytes = b""
     is_saved_early: bool = False
-    is_repeat: Annotated[bool, Since(8, is_optional=True)] = False
+    is_repeat: bool = False
 
 
 @define(eq=False)

@@ -24,7 +24,7 @@ from coord.workers.flows.error_text import message_of
 from coord.workers.flows.errors import Cancelled, StepFailed, Suspended
 from coord.workers.flows.identity import READ, Hasher, Parts
 from coord.workers.flows.journal import Journal
-from coord.workers.flows.messages import Answer, Change, CheckLevel, Sleep
+from coord.workers.flows.messages import Answer, Change, Sleep
 from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.plain_values import BadValue, encode_value
 from coord.workers.flows.reachable import import_ahead
@@ -82,7 +82,6 @@ from coord.workers.flows.values import UNREADABLE_VALUE, Values
 from coord.workers.functions.context import Declaration, Link, NoRetry, Snooze, Suspension
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.fields.names import FLOW_GROUPS
-from coord.workers.jobs.fields.type_notes import SENT_OBJECTS_LEVEL
 from coord.workers.jobs.job import (
     JOURNAL_FORMAT,
     NOTED_JOURNAL_FORMAT,
@@ -278,14 +277,9 @@ class Run:
         """Record in the journal's format that the function has read a value with a type note."""
         self.mark = replace(self.mark, format=max(self.mark.format, NOTED_JOURNAL_FORMAT))
 
-    def require_object_reader(self) -> Effects[bool]:
-        """Keep the job from workers that validate objects again; return False while one lives."""
-        if (
-            self.mark.format < OBJECT_JOURNAL_FORMAT
-            and (yield CheckLevel(SENT_OBJECTS_LEVEL)).is_reached
-        ):
-            self.mark = replace(self.mark, format=OBJECT_JOURNAL_FORMAT)
-        return self.mark.format >= OBJECT_JOURNAL_FORMAT
+    def mark_objects_restored(self) -> None:
+        """Record in the journal's format that the function has read a restored object."""
+        self.mark = replace(self.mark, format=max(self.mark.format, OBJECT_JOURNAL_FORMAT))
 
     # --- naming a call ---
 

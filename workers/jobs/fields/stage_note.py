@@ -1,12 +1,8 @@
 """What the steward tells a job about its pipeline stage, in addition to its arguments."""
 
-from typing import ClassVar
-
 import msgspec
 
 from coord.workers.jobs.fields.unknown_fields import Rewritten
-
-STAGE_NOTE_LEVEL = 8
 
 
 class StageNote(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
@@ -20,8 +16,6 @@ class StageNote(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         doubt: why the job must not start until a person retries it; "" if it may start.
         refuses_key: whether the job must fail when it asks for an idempotency key.
     """
-
-    since: ClassVar[int] = STAGE_NOTE_LEVEL
 
     approvals: dict[str, str] = {}
     is_recorded: bool = False

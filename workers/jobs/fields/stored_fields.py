@@ -9,12 +9,10 @@ from typing import Annotated, Any, get_args, get_origin
 import msgspec
 from attrs import frozen
 
-RELEASES = {7: "0.11.0", 8: "0.12.0"}
+RELEASES = {8: "0.12.0", 9: "0.13.0"}
 """The first release of each level that can run beside this one."""
 OLDEST_LEVEL = min(RELEASES)
 NEWEST_LEVEL = max(RELEASES)
-DEFAULTS_LEVEL = 8
-"""From this level on, schedules can merge their times, and definitions can have patient jobs."""
 
 
 @frozen

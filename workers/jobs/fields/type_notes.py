@@ -11,7 +11,7 @@ import hashlib
 import logging
 import zlib
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -19,10 +19,8 @@ from msgspec.structs import replace
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.fields.encoded import ENCODED, ENCRYPTED
 from coord.workers.jobs.fields.headers import HEADERS_BYTES_MAX, exchange_headers
-from coord.workers.jobs.fields.stored_fields import Since
 
 NOTE_HEADER = "coord-types."  # followed by the name of an argument
-SENT_OBJECTS_LEVEL = 8  # the format level from which every worker restores a `SentObject`
 NO_ROOM = "it is too close to the size limit"
 SETS = ("set", "frozenset")
 _HEADERS_RESERVE_BYTES = 2048  # for the headers that a run adds later
@@ -31,8 +29,6 @@ _EXPANDED_BYTES_MAX = 64 * 1024 * 1024
 _HASH_BYTES = 16
 _COMPRESSED = "z"
 _UNCOMPRESSED = "m"
-
-_NEW = Since(8, is_optional=True)  # the previous release ignores these, and validates the value
 
 
 class SentObject(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
@@ -46,10 +42,10 @@ class SentObject(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         unset: the unset fields of a model that are only in `state`.
     """
 
-    digest: Annotated[int, _NEW]
-    state: Annotated[dict[str, tuple[Any, Any]], _NEW] = {}
-    needs_constructor: Annotated[bool, _NEW] = False
-    unset: Annotated[tuple[str, ...], _NEW] = ()
+    digest: int
+    state: dict[str, tuple[Any, Any]] = {}
+    needs_constructor: bool = False
+    unset: tuple[str, ...] = ()
 
 
 class TypeNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
@@ -69,9 +65,9 @@ class TypeNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True,
     name: str
     parts: list[TypeNode | None] | dict[str, TypeNode] | None = None
     unset: tuple[str, ...] = ()
-    sent: Annotated[SentObject | None, _NEW] = None
-    is_implied: Annotated[bool, _NEW] = False
-    value_hash: Annotated[bytes, _NEW] = b""
+    sent: SentObject | None = None
+    is_implied: bool = False
+    value_hash: bytes = b""
 
 
 class NotedValue(NamedTuple):

@@ -4,8 +4,8 @@ Each release that stores something new has the next level. Two rules let it run 
 before it:
 
 1. Nothing above the level of the space is written. A stored field names the level that introduced
-   it, as in ``source: Annotated[str, Since(8)] = ""`` (see `stored_fields`), and so does a new
-   struct, as ``since: ClassVar[int] = 8``. A field at its default, or optional, needs no level.
+   it, as in ``source: Annotated[str, Since(9)] = ""`` (see `stored_fields`), and so does a new
+   struct, as ``since: ClassVar[int] = 9``. A field at its default, or optional, needs no level.
    Whoever stores a record awaits `FormatLevel.check`. For a new key or a new meaning, await
    `require`; where the old format can serve meanwhile, ask `is_reached`.
 2. No program drops a field that it does not know; see `unknown_fields`.

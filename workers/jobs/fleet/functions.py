@@ -7,7 +7,6 @@ it. If there is no record, or one of a later version, the worker may know any fu
 import hashlib
 from collections.abc import Collection
 from functools import cached_property
-from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
@@ -15,7 +14,6 @@ from msgspec.structs import replace
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.fields.encoded import MARK, SEAL, describe_codecs
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.job import FLOW, FLOW_FORMAT, Job
 from coord.workers.jobs.keys import Places
 
@@ -60,8 +58,8 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     unprotected: tuple[str, ...] = ()
     schema: str = ""
     queues: tuple[str, ...] = ()
-    is_alias: Annotated[bool, Since(8, is_optional=True)] = False
-    positional: Annotated[tuple[str, ...] | None, Since(8, is_optional=True)] = None
+    is_alias: bool = False
+    positional: tuple[str, ...] | None = None
 
     def fault(self, args: Collection[str]) -> str:
         """Explain why the function cannot take arguments with these names; "" if it can."""

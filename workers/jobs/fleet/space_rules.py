@@ -22,12 +22,10 @@ class SpaceRules(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         requires_seal: whether its application accepts only sealed calls.
         is_queue_restricted: whether a role may enqueue into its queue, but not into all. Such a
             queue runs only the functions that declare it.
-        has_older_workers: whether a live worker cannot read encoded checkpoints.
     """
 
     requires_seal: bool = False
     is_queue_restricted: bool = False
-    has_older_workers: bool = False
 
 
 def seal_rule_key(places: Places, source: str) -> bytes:

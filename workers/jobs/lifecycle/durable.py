@@ -6,7 +6,6 @@ programs of all versions keep those, and a worker leaves a job with unknown argu
 
 import hashlib
 from collections.abc import Sequence
-from typing import Annotated
 
 import msgspec
 from attrs import frozen
@@ -17,7 +16,6 @@ from coord.protocol.requests import Compare, CompareResult, CompareTarget, Put, 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.names import FLOW_GROUPS, check_name
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.job import (
     FLOW,
     FLOW_FORMAT,
@@ -73,7 +71,7 @@ class Mark(msgspec.Struct, frozen=True, array_like=True):
     highest: int
     format: int = 1
     reads_type_notes: bool = False
-    applies_job_options: Annotated[bool, Since(8, is_optional=True)] = False
+    applies_job_options: bool = False
 
 
 def mark_of(job: Job, version: int = 1) -> Mark:

@@ -8,7 +8,7 @@ record does not name its item. The reader finds that from the arguments, so a st
 change its `item_key` later. See `pipelines.items` for how the records are used.
 """
 
-from typing import ClassVar, cast
+from typing import cast
 
 import msgspec
 
@@ -16,7 +16,6 @@ from coord.client import ops
 from coord.protocol.limits import KIB
 from coord.protocol.requests import TxnOp
 from coord.workers.jobs.fields.names import PIPELINE_GROUPS
-from coord.workers.jobs.fields.stage_note import STAGE_NOTE_LEVEL
 from coord.workers.jobs.job import Job, JobId, JobOutcome, is_json, own_args, type_notes_of
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import RunInfo, run_of
@@ -37,8 +36,6 @@ class ItemRecord(msgspec.Struct, frozen=True, omit_defaults=True):
         key: the idempotency key that the steward gave it, if any.
         arg_notes, result_note: the type notes of these values.
     """
-
-    since: ClassVar[int] = STAGE_NOTE_LEVEL
 
     name: str
     args: bytes

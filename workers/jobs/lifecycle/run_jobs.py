@@ -20,7 +20,7 @@ The transaction that changes a job also changes its entry. A job that succeeds l
 successes are the added jobs without an entry. RUN is empty for a fan-out outside a schedule's run.
 """
 
-from typing import ClassVar, Literal
+from typing import Literal
 
 import msgspec
 from attrs import frozen
@@ -35,7 +35,6 @@ from coord.workers.jobs.lifecycle.error_kinds import last_failure
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, run_of
 from coord.workers.jobs.states import State
 
-RUN_JOBS_LEVEL = 8
 EntryKind = Literal["open", "retrying", "dead", "failed", "stopped", "cancelled"]
 ResumeKind = Literal["stopped", "failed"]
 ENDED_KINDS: tuple[EntryKind, ...] = ("dead", "failed", "stopped", "cancelled")
@@ -44,7 +43,6 @@ ENDED_KINDS: tuple[EntryKind, ...] = ("dead", "failed", "stopped", "cancelled")
 class Added(msgspec.Struct, frozen=True):
     """A number of jobs that were spawned for a run, and when the first of them was."""
 
-    since: ClassVar[int] = RUN_JOBS_LEVEL
     jobs: int
     unix_ms: int
 
@@ -52,7 +50,6 @@ class Added(msgspec.Struct, frozen=True):
 class Pace(msgspec.Struct, frozen=True):
     """When a run was last resumed, and how many of its jobs were waiting then."""
 
-    since: ClassVar[int] = RUN_JOBS_LEVEL
     waiting: int
     unix_ms: int
 
@@ -70,7 +67,6 @@ class FanOut(msgspec.Struct, frozen=True, omit_defaults=True):
         page, batch, item: the position of the next job.
     """
 
-    since: ClassVar[int] = RUN_JOBS_LEVEL
     waiting: int
     pages: int
     functions: dict[str, set[str]]

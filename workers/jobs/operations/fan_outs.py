@@ -11,7 +11,6 @@ A page is a msgpack list of batches, and a batch is a zlib-compressed msgpack li
 import zlib
 from collections.abc import Container, Iterator, Sequence
 from itertools import groupby
-from typing import ClassVar
 
 import msgspec
 from msgspec.structs import replace
@@ -22,7 +21,7 @@ from coord.protocol.requests import Put, TxnOp
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.job import decode_job, encode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle.run_jobs import RUN_JOBS_LEVEL, FanOut, SpawnedKeys
+from coord.workers.jobs.lifecycle.run_jobs import FanOut, SpawnedKeys
 from coord.workers.jobs.operations.bulk_enqueue import build_foreach_ops
 from coord.workers.jobs.operations.enqueue import build_enqueue_txn, limited
 from coord.workers.jobs.operations.filling import filling_prefix
@@ -38,7 +37,6 @@ BATCH_JOBS = 400
 class PagedJob(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A job in a page; `value` is the encoded `Job`."""
 
-    since: ClassVar[int] = RUN_JOBS_LEVEL
     queue: str
     priority: int
     value: bytes

@@ -5,14 +5,11 @@
 No job runs for such an item, so the doctor asks a person to undo its effect.
 """
 
-from typing import ClassVar
-
 import msgspec
 
 from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.paging import Pages
-from coord.workers.jobs.fields.stage_note import STAGE_NOTE_LEVEL
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
@@ -27,8 +24,6 @@ _PAGE_ENTRIES = 100
 
 class VanishedItems(msgspec.Struct, frozen=True):
     """The number of vanished items of one stage of one run, and the first of them."""
-
-    since: ClassVar[int] = STAGE_NOTE_LEVEL
 
     pipeline: str
     run: RunInfo

@@ -30,7 +30,6 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import ScheduleChanged, UnknownSchedule
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.fields.stored_fields import DEFAULTS_LEVEL
 from coord.workers.jobs.fields.unknown_fields import check_known
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.interfaces import JobClient, user_of
@@ -61,7 +60,6 @@ from coord.workers.schedules.schedule import (
     ScheduleState,
     SheetLayout,
     encode,
-    with_older_defaults,
 )
 from coord.workers.schedules.scheduler.firing import edit_skip_event
 from coord.workers.schedules.scheduler.misses import build_edit_miss_ops, build_moved_miss_ops
@@ -174,8 +172,6 @@ class EditContext:
                 raise ScheduleChanged(name, current_revision)
             old = decode_schedule(spec.value) if spec else None
             new = change(old)
-            if new is not None and new is not old:
-                new = await self.for_format_level(new, old)
             is_same = new is old or bool(new and old and new.says_the_same(old))
             if is_same and not (old and await self._must_record_no_op(name, signed)):
                 return current_revision
@@ -215,21 +211,6 @@ class EditContext:
         return await self._build_edit_txn(
             name, await self.with_user(author), (spec, state), old, new
         )
-
-    async def for_format_level(self, new: Schedule, old: Schedule | None = None) -> Schedule:
-        """Return a schedule with the defaults of 0.11.0 while a worker of that release runs."""
-        older = with_older_defaults(new)
-        if older == new or (old is not None and with_older_defaults(old) != old):
-            return new
-        if await FormatLevel(self.client, self.places.space).is_reached(DEFAULTS_LEVEL):
-            return new
-        log.warning(
-            "schedule %s: it keeps the previous defaults for overlap and attempts, because a "
-            "worker is below format level %d; declare it again after the upgrade",
-            new.name,
-            DEFAULTS_LEVEL,
-        )
-        return older
 
     async def check_storable(
         self,

@@ -140,9 +140,9 @@ class ScheduleKind(Kind[Schedule]):
         return schedule
 
     async def normalize(self, value: Schedule) -> Schedule:
-        """Return the schedule for this space, without a `retry_for` that its function declares."""
+        """Return the schedule without a `retry_for` that its function declares."""
         declared = self.catalog.options(value.job.name) if value.job.retry_for_ms else None
-        return await self.context.for_format_level(without_declared_retry(value, declared))
+        return without_declared_retry(value, declared)
 
     def with_older_defaults(self, value: Schedule) -> Schedule:
         """Return the schedule with the overlap policy and the attempts that were the defaults."""

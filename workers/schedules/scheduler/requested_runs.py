@@ -17,7 +17,6 @@ import asyncio
 import secrets
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Annotated
 
 import msgspec
 
@@ -30,7 +29,6 @@ from coord.recipes.errors import Contended, NotLeader
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import next_batch, only
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
@@ -92,7 +90,7 @@ class RunRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     overlap: bool
     scope: str
     prefix: str
-    cancels: Annotated[str, Since(8)] = ""
+    cancels: str = ""
 
 
 class StopRequest(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -104,7 +102,7 @@ class StopRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     number: int
     reason: str
     answer: StoppedRuns | None = None
-    resume: Annotated[ResumeKind | None, Since(8)] = None
+    resume: ResumeKind | None = None
 
 
 async def request_run(

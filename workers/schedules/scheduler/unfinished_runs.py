@@ -16,7 +16,6 @@ from collections.abc import (
 from contextlib import suppress
 from functools import partial
 from operator import add
-from typing import Annotated
 
 import msgspec
 from msgspec.structs import astuple
@@ -27,10 +26,9 @@ from coord.workers.errors import PipelineEnded, UnknownJob, UnknownPipeline
 from coord.workers.jobs.calls.order import job_in_line
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import FLOW_GROUPS
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.run_jobs import RUN_JOBS_LEVEL, parse_run_key, run_key
+from coord.workers.jobs.lifecycle.run_jobs import parse_run_key, run_key
 from coord.workers.jobs.operations.cancellation import WAITING, cancel, cancel_dead
 from coord.workers.jobs.operations.purge import end_each, find_readable, read_order_limits
 from coord.workers.jobs.queries.queues import queues
@@ -77,8 +75,8 @@ class StoppedRuns(msgspec.Struct, frozen=True):
 
     cancelled: int = 0
     ending: int = 0
-    done: Annotated[int, Since(8, is_optional=True)] = 0
-    stopped: Annotated[int, Since(8, is_optional=True)] = 0
+    done: int = 0
+    stopped: int = 0
 
     def __add__(self, other: StoppedRuns) -> StoppedRuns:
         return StoppedRuns(*map(add, astuple(self), astuple(other), strict=False))
@@ -131,7 +129,7 @@ async def find_started(job_space: JobSpace, wanted: Wanted) -> AsyncIterator[dic
         first_batch += line
     yield _group_wanted_ids(wanted, first_batch)
     names = [name for name, runs in zip(wanted, unfinished, strict=True) if runs]
-    if names and await job_space.levels.is_reached(RUN_JOBS_LEVEL):
+    if names:
         unfinished = await with_each(names, partial(read_unfinished_runs, job_space))
         late_runs = await _find_spawning_runs(
             job_space, names, dict(zip(names, unfinished, strict=True))

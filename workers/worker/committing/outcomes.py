@@ -5,8 +5,6 @@ import contextlib
 from collections.abc import Sequence
 from functools import partial
 
-from msgspec.structs import replace
-
 from coord.client.retrying import until_answered
 from coord.errors import CoordError, Refused
 from coord.workers.child_protocol import (
@@ -15,17 +13,13 @@ from coord.workers.child_protocol import (
     Finished,
     Outcome,
     Snoozed,
-    Spawned,
     Stopped,
 )
 from coord.workers.flows.recorder import Recorder
 from coord.workers.jobs.fields import cause_codes
-from coord.workers.jobs.fields.headers import RUN
-from coord.workers.jobs.fields.stored_fields import DEFAULTS_LEVEL, NEWEST_LEVEL
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel
-from coord.workers.jobs.job import decode_job, encode_job
 from coord.workers.jobs.lifecycle import attempts, retry_time
-from coord.workers.jobs.lifecycle.run_jobs import RUN_JOBS_LEVEL
 from coord.workers.jobs.states import State
 from coord.workers.limits.pauses import pause_limit
 from coord.workers.worker.claiming.intake import Intake
@@ -93,18 +87,7 @@ class Outcomes:
                     self._runaways.add(held, outcome.spawned)
                 elif outcome.fan_out:
                     self._runaways.add_fan_out(held, outcome.fan_out)
-                if (
-                    outcome.data_version
-                    or outcome.fan_out
-                    or (
-                        outcome.spawned
-                        and (
-                            held.job.feeds
-                            or RUN in held.job.headers
-                            or _needs_newest_level(outcome)
-                        )
-                    )
-                ):
+                if outcome.data_version or outcome.fan_out or _needs_newest_level(outcome):
                     held.decide(decision)
                     self._context.spawn(self._check_and_settle(held, outcome, decision))
                 else:
@@ -125,26 +108,14 @@ class Outcomes:
     async def _check_and_settle(self, held: HeldJob, outcome: Finished, decision: Decision) -> None:
         """Settle a success that needs reads: for its data version, or for its spawned jobs.
 
-        The job fails if an older live worker would misread those jobs.
+        The job fails if a page of those jobs is missing, or an older worker would misread them.
         """
         if outcome.data_version and isinstance(decision, End):
             decision = await self._versions.add_version(held, decision, outcome.data_version)
-        if (
-            held.job.feeds
-            and isinstance(decision, End)
-            and not await until_answered(partial(self._levels.is_reached, DEFAULTS_LEVEL))
-        ):  # the jobs of later stages are stored as templates
-            decision = replace(decision, spawned=tuple(map(_without_patience, decision.spawned)))
-        if (
-            outcome.spawned
-            and isinstance(decision, End)
-            and not await until_answered(partial(self._levels.is_reached, RUN_JOBS_LEVEL))
-        ):  # an older worker would not update the index of their run
-            decision = replace(decision, spawned=tuple(map(_without_run_index, decision.spawned)))
         feature = "spawning a job with a new option"
         try:
-            if outcome.fan_out:
-                await self._check_fan_out(held)
+            if outcome.fan_out and held.spawn_pages is not None and held.spawn_pages.error:
+                raise Refused(held.spawn_pages.error)
             if _needs_newest_level(outcome):
                 await until_answered(partial(self._levels.require, NEWEST_LEVEL, feature))
         except Refused as error:
@@ -153,13 +124,6 @@ class Outcomes:
                 held, failure, self._name, self._timer.now_unix_ms(), self._draw
             )
         self._settle(held, decision)
-
-    async def _check_fan_out(self, held: HeldJob) -> None:
-        """Raise `Refused` if a page is missing, or an older steward would ignore the pages."""
-        if held.spawn_pages is not None and held.spawn_pages.error:
-            raise Refused(held.spawn_pages.error)
-        feature = "spawning more than 900 jobs"
-        await until_answered(partial(self._levels.require, RUN_JOBS_LEVEL, feature))
 
     def _refuse_misfit(self, held: HeldJob, outcome: Failed) -> None:
         """Refuse a job whose arguments were rejected, recording which signatures reject them."""
@@ -244,19 +208,6 @@ def _needs_newest_level(outcome: Finished) -> bool:
 def _may_pass(held: HeldJob, failure: Failed) -> bool:
     """Tell whether patience applies. A durable function must not put off its undos for hours."""
     return not (failure.is_bug or (failure.is_deliberate and held.flow is not None))
-
-
-def _without_patience(spawned: Spawned) -> Spawned:
-    job = decode_job(spawned.value)
-    assert job is not None, "a child encoded it"
-    job = replace(job, backoff=retry_time.without_patience(job.backoff))
-    return replace(spawned, value=encode_job(job))
-
-
-def _without_run_index(spawned: Spawned) -> Spawned:
-    job = decode_job(spawned.value)
-    assert job is not None, "a child encoded it"
-    return replace(spawned, value=encode_job(replace(job, _spawned_in="")))
 
 
 def _may_be_our_fault(held: HeldJob, failure: Failed) -> bool:

@@ -43,7 +43,6 @@ from coord.workers import (
 )
 from coord.workers.app.load import load_app
 from coord.workers.functions.catalog import Catalog
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.fleet.functions import KnownFunctions
 
 if TYPE_CHECKING:
@@ -216,15 +215,15 @@ class AsJobs(InNewApp, TestCase):
         earlier = attrs.evolve(calls[1], defaults={}).new_job(0)  # as 0.11.0 has stored it
         assert by_position.legacy_unique[0] == earlier.job.unique != omitted.job.unique
 
-    def test_arguments_stay_packed_while_a_previous_worker_runs(self):
+    def test_a_schedule_with_packed_arguments_runs_until_it_is_declared_by_name(self):
         kit = self.start()
         packed = {"args": ["acme"], "kwargs": {}}
         assert call_of(sync, "acme").new_job(0).job.args == packed
-        with mock.patch.object(FormatLevel, "is_reached", return_value=False):
+        with mock.patch(
+            "coord.django.task_app.by_name", return_value=packed
+        ):  # as 0.11.0 stored it
             self.app.schedule("s", timedelta(minutes=1), call_of(sync, "acme"))
-            self.app.schedule("bare", "0 8 * * *", customers)
         assert self.app.schedules.get("s").schedule.job.args == packed
-        assert self.app.schedules.get("bare").schedule.job.args == {"args": [], "kwargs": {}}
         kit.advance(minutes=1)
         assert ran == [("acme", 1)]
         self.app.schedule("s", timedelta(minutes=1), call_of(sync, "acme"))

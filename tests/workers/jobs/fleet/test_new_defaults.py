@@ -1,4 +1,4 @@
-"""The defaults of format level 8 are stored, and kept from workers that cannot read them."""
+"""The defaults of format level 8 are stored as in the golden file."""
 
 from pathlib import Path
 
@@ -8,6 +8,7 @@ import pytest
 from coord.workers import App, Kit, Overlap, PipelineBuilder, RunInfo
 from coord.workers.flows.records import Kind, Record, Status
 from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF
+from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
 from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle.partition_records import mark_key
@@ -35,32 +36,18 @@ def test_the_records_are_written_and_read_as_in_the_golden_file():
         assert msgspec.json.decode(line, type=type(record)) == record
 
 
-@pytest.mark.parametrize("level", [7, 8])
-def test_definitions_get_the_new_defaults_only_if_all_workers_know_them(level):
+def test_definitions_get_the_defaults_while_a_worker_of_the_previous_release_runs():
     app = App()
     send = app.job(name="send")(lambda: None)
     night = PipelineBuilder("night")
     night.stage(send)()
     with Kit(app) as kit:
         kit.client.put(app.places.workers + b"other", b"")
-        kit.client.txn(success=announcing(app.places, "other", 0, level))
+        kit.client.txn(success=announcing(app.places, "other", 0, OLDEST_LEVEL))
         app.schedule("job", "0 3 * * *", send)
         app.schedule("pipeline", "0 3 * * *", night.build())
         app.pipelines.start(night.build())
         stored = [kv.value for kv in kit.client.get(app.places.space, prefix=True).kvs]
-        has_new_defaults = [b'"patient"' in value or b'"merge"' in value for value in stored]
-        assert sum(has_new_defaults) >= 3 if level == 8 else not any(has_new_defaults)
-        kit.client.delete(app.places.workers + b"other")
-        app.schedule("job", "0 3 * * *", send)
+        assert sum(b'"patient"' in value or b'"merge"' in value for value in stored) >= 3
         schedule = kit.schedules.get("job").schedule
         assert (schedule.overlap, schedule.job.backoff) == (Overlap.MERGE, DEFAULT_BACKOFF)
-
-
-def test_a_schedule_that_runs_every_time_is_not_said_to_skip_runs(caplog):
-    app = App()
-    send = app.job(name="send")(lambda: None)
-    with Kit(app) as kit:
-        kit.client.put(app.places.workers + b"old", b"")
-        app.schedule("job", "0 3 * * *", send, overlap="queue_all")
-    assert "keeps the previous defaults" in caplog.text
-    assert "skips" not in caplog.text

@@ -6,6 +6,7 @@ import subprocess
 import sys
 from contextlib import ExitStack
 from os import environ
+from pathlib import Path
 
 import psutil
 import pytest
@@ -13,8 +14,8 @@ import pytest
 import coord
 from coord.server_setup.layout import Machine
 from coord.testing.local_cluster import free_base_port, started_cluster, stop
-from coord.workers import App, Overlap
-from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
+from coord.workers import App
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL
 from tests.processes import is_gone
 from tests.waiting import TIMEOUT_S, until
 
@@ -51,6 +52,12 @@ app.periodic("1000d", sweep.call("s3cret"), name={name!r})
         "sockets": sum(os.path.exists(path) and "socket" in os.readlink(path) for path in (
             f"/proc/self/fd/{{fd}}" for fd in os.listdir("/proc/self/fd"))),
     }}
+"""
+NEW_FIELD = f"""
+import sys, pytest
+sys.path.append({str(Path(__file__).parents[5])!r})
+from tests.workers.new_fields import treat_as_new
+treat_as_new(pytest.MonkeyPatch(), "args", None)
 """
 EXCLUSIVE_HOOK = """
 class Exclusive(Hooks):
@@ -291,11 +298,11 @@ def test_a_new_process_stores_them_if_no_child_can(site, options, parts):
 
 @pytest.mark.parametrize("options", [[], ["--child-memory-kill=1G"]], ids=["child", "program"])
 def test_the_only_worker_stores_nothing_above_its_format_level(site, options):
-    site.write()
+    site.write(more=NEW_FIELD)
     site.start("--format-level", str(OLDEST_LEVEL), *options)
     site.run_job()
-    (version,) = site.app.schedules.history("nightly")
-    assert version.edit.schedule.overlap is Overlap.SKIP, site.log()
+    assert site.schedules() == [], site.log()
+    assert f"needs format level {NEWEST_LEVEL}" in site.log()
 
 
 @pytest.mark.parametrize(

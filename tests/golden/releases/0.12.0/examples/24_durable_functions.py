@@ -14,7 +14,7 @@ from pathlib import Path
 
 from coord.workers import App, AsyncFlow, Done, Flow, JobFailed, Kit, NoRetry, Unique
 
-app = App(strict=True)
+app = App()
 
 
 # --- the outside world: plain functions, which become steps ---------------------------------------
@@ -165,7 +165,7 @@ async def agent(flow: AsyncFlow, task: str) -> str:
     return await flow.repeat(turn, [task])
 
 
-@app.job(undo_for=[Declined])
+@app.job
 def trip(flow: Flow, who: str) -> None:
     """7. A saga: if the card is declined, the earlier steps are undone."""
     flight = flow.step(book, "flight", 400)

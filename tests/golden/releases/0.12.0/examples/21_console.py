@@ -23,7 +23,7 @@ from coord.workers import (
 HERE, SPACE = Path(__file__), "examples/console/"
 COORD = (sys.executable, "-m", "coord.cli")
 WORKER = (*COORD, "worker", "start", "-A", f"{HERE.stem}:app", "-c", "1", "--space", SPACE)
-app = App(strict=True, space=SPACE)
+app = App(space=SPACE)
 
 
 @app.job

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 from coord.workers import App, Context, Cron, Job, Kit, Limit, Schedule, Snooze, State, Stuck
 
-app = App(strict=True)
+app = App()
 sent: list[str] = []
 
 

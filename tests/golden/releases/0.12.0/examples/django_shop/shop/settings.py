@@ -1,6 +1,5 @@
 """Demo settings. coord connects to COORD_ENDPOINTS if set, otherwise to the embedded store."""
 
-from importlib.util import find_spec
 from pathlib import Path
 
 from opentelemetry import trace
@@ -8,14 +7,11 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import ConsoleSpanExporter, SimpleSpanProcessor
 
 INSTALLED_APPS = ["coord.django", "shop"]
-if not find_spec("django.tasks"):  # before Django 6
-    INSTALLED_APPS.append("django_tasks")
 TASKS = {
     "default": {
         "BACKEND": "coord.django.Backend",
         "QUEUES": [],  # any queue; Django's default is only "default"
         "OPTIONS": {
-            "strict": True,
             "space": "django-shop/",
             "hooks": ["coord.integrations.opentelemetry.OpenTelemetry"],
         },

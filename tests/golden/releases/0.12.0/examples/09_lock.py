@@ -15,7 +15,7 @@ async def main() -> None:
             lost = await lock.acquire(doomed)
             print("trying, bob gets it:", await lock.try_acquire(bob) is not None)
             try:
-                await lock.acquire(bob, timeout=0.05)
+                await lock.acquire(bob, timeout=1)
             except StillHeld:
                 print("bob waited for a while, and left the line")
 

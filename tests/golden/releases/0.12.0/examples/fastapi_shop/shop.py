@@ -12,7 +12,6 @@ outcome.
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from datetime import timedelta
 from html import escape
 from pathlib import Path
 from typing import Annotated
@@ -42,7 +41,7 @@ provider.add_span_processor(SimpleSpanProcessor(spans))
 trace.set_tracer_provider(provider)
 
 engine = create_engine(f"sqlite:///{Path(__file__).with_name('shop.db')}")
-jobs = App(strict=True, space="fastapi-shop/", hooks=[OpenTelemetry()])
+jobs = App(space="fastapi-shop/", hooks=[OpenTelemetry()])
 outbox = Outbox(jobs, database=engine)
 
 
@@ -67,11 +66,15 @@ def set_state(order: int, state: str) -> None:
         session.get_one(Order, order).state = state
 
 
-def charge(flow: Flow, cents: int, card: str) -> str:
-    return bank.charge(card, cents, idempotency_key=flow.key)
+def charge(flow: Flow, order: int, cents: int, card: str) -> str:
+    return bank.charge(card, cents, reference=f"order-{order}", idempotency_key=flow.key)
 
 
-def refund(order: int, payment: str) -> None:
+def refund(order: int) -> None:
+    payment = bank.find_payment(f"order-{order}")
+    if payment is None:
+        set_state(order, "cancelled")
+        return
     # Not flow.key: this is both a step and an undo, and each of those has a key of its own.
     bank.refund(payment, idempotency_key=f"refund-{payment}")
     set_state(order, "refunded")
@@ -79,21 +82,19 @@ def refund(order: int, payment: str) -> None:
 
 @jobs.job(
     unique=Unique(key="{order}", policy="keep"),  # lets a request find the job
-    retry_for=timedelta(hours=6),  # survives an outage of the bank
     no_retry_for=[bank.Declined],  # but a declined card is tried once
-    undo_for=[],  # errors do not trigger a refund; the order waits for a fix
 )
 def fulfil(flow: Flow, order: int, cents: int, card: str) -> None:
+    flow.undo(refund, order)  # if somebody cancels the job
     try:
-        payment = flow.step(charge, flow, cents, card)
+        flow.step(charge, flow, order, cents, card)
     except bank.Declined:
         flow.step(set_state, order, "declined")
         return
-    flow.undo(refund, order, payment)  # if somebody cancels the job
     if cents > APPROVE_ABOVE:
         flow.step(set_state, order, "waits for approval")
         if not flow.wait("approved", bool, days=3, default=False):
-            flow.step(refund, order, payment)
+            flow.step(refund, order)
             return
     flow.step(set_state, order, "shipped")
 

@@ -29,7 +29,7 @@ from coord.workers import (
 )
 
 SHOPS = ("north", "south", "west")
-app = App(strict=True)
+app = App()
 
 
 def write(name: str, value: object) -> None:
@@ -44,13 +44,13 @@ def read(name: str) -> str:
     return Path(name).read_text() if Path(name).exists() else "0"
 
 
-@app.job(queue="uploads", partition="{day}/{shop}", latest_wins=True, retry_for="6h")
+@app.job(queue="uploads", partition="{day}/{shop}", latest_wins=True)
 def upload(ctx: Context, shop: str, day: date, text: str) -> None:
     write(f"upload-{day}-{shop}", text)
     ctx.data_version(text)  # the same file again recomputes nothing
 
 
-@app.job(retry_for="6h", no_retry_for=[ValueError])
+@app.job(no_retry_for=[ValueError])
 def parse(ctx: Context, shop: str) -> int:
     day = ctx.run.period.day
     sales = sum(map(int, read(f"upload-{day}-{shop}").split()))
@@ -58,19 +58,19 @@ def parse(ctx: Context, shop: str) -> int:
     return sales
 
 
-@app.job(retry_for="6h")
+@app.job
 def add_up(ctx: Context, sales: list[int]) -> None:
     write(f"sales-{ctx.run.period.day}", sum(sales))
     ctx.data_version(str(sales))  # not only the sum, because invoices read each shop's figure
 
 
-@app.job(retry_for="6h")
+@app.job
 def load_orders(ctx: Context) -> None:
     hour = ctx.run.period.start
     write(f"orders-{hour:%F-%H%z}.txt", 10 if 8 <= hour.hour < 18 else 0)  # simulates a query
 
 
-@app.job(retry_for="6h")
+@app.job
 def report(ctx: Context) -> None:
     day = ctx.run.period.day
     orders = sum(int(path.read_text()) for path in Path().glob(f"orders-{day}-*.txt"))
@@ -79,14 +79,14 @@ def report(ctx: Context) -> None:
     ctx.data_version(str(total))  # with the same total, all later balances stay valid
 
 
-@app.job(retry_for="6h")
+@app.job
 def carry_over(ctx: Context) -> None:
     day = ctx.run.period.day
     carried = int(read(f"balance-{day - timedelta(1)}"))
     write(f"balance-{day}", carried + int(read(f"report-{day}")))
 
 
-@app.job(retry_for="6h")
+@app.job
 def send_invoice(ctx: Context, shop: str) -> None:
     month = f"{ctx.run.period.first_day:%Y-%m}"
     amount = sum(int(read(f"sales-{day}-{shop}")) for day in ctx.run.period.days)
@@ -128,7 +128,6 @@ for name, line, covers, work in schedules():
         work,
         name=name,
         zone="Europe/Berlin",
-        overlap="queue_all",
         covers=covers,
         recompute="35d" if isinstance(work, Pipeline) else 0,
     )

@@ -10,7 +10,7 @@ from coord.workers import App, Backoff, Context, JobFailed
 HERE, SPACE = Path(__file__), "examples/worker/"
 COORD = (sys.executable, "-m", "coord.cli")
 WORKER = (*COORD, "worker", "start", "-A", f"{HERE.stem}:app", "-c", "2", "--space", SPACE)
-app = App(strict=True, space=SPACE)
+app = App(space=SPACE)
 
 
 @app.job

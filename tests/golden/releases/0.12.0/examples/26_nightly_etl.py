@@ -18,7 +18,7 @@ from zoneinfo import ZoneInfo
 from coord.workers import App, Context, Kit, PipelineBuilder, RunTime, all_done
 
 ZONE = ZoneInfo("Europe/Berlin")
-app = App(strict=True)
+app = App()
 
 
 @app.job(queue="uploads", partition="{day}/{shop}", latest_wins=True)

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 from coord.workers import App, JobFailed, Kit, NoRetry
 
-app = App(strict=True)
+app = App()
 
 
 @dataclass

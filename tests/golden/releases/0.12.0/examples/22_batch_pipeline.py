@@ -14,7 +14,7 @@ from coord.workers import App, PipelineBuilder, PipelineProgress, PipelineStore,
 HERE, SPACE = Path(__file__), "examples/batch/"
 COORD = (sys.executable, "-m", "coord.cli")
 WORKER = (*COORD, "worker", "start", "-A", f"{HERE.stem}:app", "-c", "2", "--space", SPACE)
-app = App(strict=True, space=SPACE)
+app = App(space=SPACE)
 
 
 @app.job
