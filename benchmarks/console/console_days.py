@@ -74,7 +74,7 @@ def keys_of(number: int, now_unix_ms: int, days: int) -> Iterator[TxnOp]:
         started = f"default:5{number * days + run:016x}0000".encode()
         outcome = RunOutcome("done" if number % 100 else "failed", due)
         yield ops.put(
-            at.firing(name, run) + started, encode(Interval(due, Cause.DUE, due, due - DAY_MS))
+            at.fired_run(name, run) + started, encode(Interval(due, Cause.DUE, due, due - DAY_MS))
         )
         yield ops.put(at.space.run_outcome(name, run), msgspec.json.encode(outcome))
 

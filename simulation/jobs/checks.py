@@ -66,7 +66,7 @@ class JobLog:
 
     def _has_refund(self, events: Sequence[Event], limit: str) -> bool:
         """Whether a worker returns the token of a job that it postpones or leaves."""
-        ledger = self._places.ledger(limit)
+        ledger = self._places.spent(limit)
         return any(
             event.kv.key.startswith(ledger) and refund_in(event.kv.value) for event in events
         )

@@ -105,7 +105,8 @@ async def worker(actor: Actor) -> None:
                 name = b"default:" + kv.key.rpartition(b"/")[2]
                 places = SchedulePlaces(Places(SPACE))
                 unique = [
-                    ops.delete(places.standing(schedule_name) + name) for schedule_name in NAMES
+                    ops.delete(places.schedule_unique(schedule_name) + name)
+                    for schedule_name in NAMES
                 ]
                 await actor.client.txn([ops.exists(kv.key)], [ops.delete(kv.key), *unique])
         except CoordError as error:

@@ -54,9 +54,9 @@ async def read_push_time(job_space: JobSpace, status: JobStatus) -> int | None:
         run = run_of(job) if job and job.expires_unix_ms else None
         if run is None or not run.schedule:
             return None
-        key = job_space.places.firing(run.schedule, run.number)
+        key = job_space.places.fired_run(run.schedule, run.number)
         kv = only(await job_space.client.get(key, prefix=True, limit=1))
-        fired = decode_fired(job_space.places.firings(run.schedule), kv) if kv else None
+        fired = decode_fired(job_space.places.fired_runs(run.schedule), kv) if kv else None
         # The calendar can resend neither the child of a run nor an additional run.
         if fired and fired.job_id == str(status.id) and fired.firing.occurrence_unix_ms:
             return fired.firing.occurrence_unix_ms

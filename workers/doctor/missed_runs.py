@@ -149,11 +149,11 @@ async def _read_latest_runs(job_space: JobSpace, schedules: Sequence[Listed]) ->
     """Return the run with the latest scheduled time for each schedule; None if it has none."""
     places = job_space.places
     reads = [
-        ops.get(places.firing(listed.schedule.name, listed.state.firings), prefix=True, limit=1)
+        ops.get(places.fired_run(listed.schedule.name, listed.state.firings), prefix=True, limit=1)
         for listed in schedules
     ]
     latest_runs = [
-        decode_fired(places.firings(listed.schedule.name), reply.kvs[0]) if reply.kvs else None
+        decode_fired(places.fired_runs(listed.schedule.name), reply.kvs[0]) if reply.kvs else None
         for listed, reply in zip(schedules, await read_each(job_space.client, reads), strict=True)
     ]
 

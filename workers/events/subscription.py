@@ -124,5 +124,6 @@ def decode_subscription(kv: KeyValue) -> Subscription | None:
 
 def _build_subscription_keys(places: Places, handler: str) -> dict[EventType, bytes]:
     return {
-        event_type: places.subscribers(event_type) + handler.encode() for event_type in EventType
+        event_type: places.subscriptions_to(event_type) + handler.encode()
+        for event_type in EventType
     }

@@ -75,7 +75,7 @@ def triggers(places: Places, leaf: StoreLeaf, *, ceasing: bool = False) -> list[
             return [Trigger((places.unique(unique),))] if unique else []
         case RunDone(schedule):
             edits = places.schedules + b"history/" + schedule.encode() + b"/"
-            prefixes = (places.run_outcomes(schedule), places.firings(schedule), edits)
+            prefixes = (places.run_outcomes(schedule), places.fired_runs(schedule), edits)
             backfill = Trigger((places.backfill(""),), key=places.backfill(schedule))
             return [*(Trigger((prefix,)) for prefix in prefixes), backfill]
         case Waited():

@@ -34,7 +34,7 @@ class Success:
 
 def build_start_counting_ops(places: Places, queues: Iterable[str]) -> list[TxnOp]:
     """Build operations that enable success counting for queues, keeping existing totals."""
-    keys = map(places.success_total, queues)
+    keys = map(places.count_total, queues)
     return [ops.txn([ops.missing(key)], [ops.put(key, "0")]) for key in keys]
 
 
@@ -44,8 +44,8 @@ async def read_totals(
     """Return how many successes of each queue were counted at a revision."""
     reads = {
         queue: (
-            ops.get(places.success_total(queue), revision=revision),
-            ops.get(places.successes(queue), prefix=True, count_only=True, revision=revision),
+            ops.get(places.count_total(queue), revision=revision),
+            ops.get(places.count_done(queue), prefix=True, count_only=True, revision=revision),
         )
         for queue in queues
     }
@@ -80,7 +80,7 @@ async def count_ended_since(
                 succeeded_jobs.add(kv.key.removeprefix(prefix))
             elif outcome.state is State.DEAD:
                 before_deaths = min(before_deaths, kv.mod_revision - 1)
-    async for page in Pages(client, places.successes(queue), limit=PAGE_KEYS, revision=revision):
+    async for page in Pages(client, places.count_done(queue), limit=PAGE_KEYS, revision=revision):
         entries = (kv.value.split() for kv in page.kvs)
         succeeded_jobs.update(
             job_suffix for job_suffix, unix_ms in entries if int(unix_ms) > since_unix_ms
@@ -102,7 +102,7 @@ async def read_recent_successes(
     client: KeyStore, places: Places, queue: str, revision: int = 0
 ) -> list[Success]:
     """Return the recent successes of a queue, oldest first."""
-    pages = Pages(client, places.successes(queue), limit=PAGE_KEYS, revision=revision)
+    pages = Pages(client, places.count_done(queue), limit=PAGE_KEYS, revision=revision)
     entries = [(kv.mod_revision, kv.value.split()) async for page in pages for kv in page.kvs]
     return [
         Success(enqueued_revision(job_suffix), end_revision, int(unix_ms))
@@ -113,14 +113,14 @@ async def read_recent_successes(
 async def read_last_success_unix_ms(client: KeyStore, places: Places, queue: str) -> int:
     """Return the time of a queue's latest counted success, or 0 if there is none."""
     newest_read = ops.get(
-        places.successes(queue), prefix=True, limit=1, sort_order=SortOrder.DESCEND
+        places.count_done(queue), prefix=True, limit=1, sort_order=SortOrder.DESCEND
     )
     return int(kv.value.split()[1]) if (kv := only(await ask(client, newest_read))) else 0
 
 
 async def has_succeeded(client: KeyStore, places: Places, job: JobId) -> bool:
     """Tell whether a job is among the recent successes of a queue that is counted."""
-    prefix = places.successes(job.queue)
+    prefix = places.count_done(job.queue)
     return bool(
         (await ask(client, ops.get(prefix, prefix=True, limit=1, value_prefix=job.item))).kvs
     )
@@ -133,13 +133,13 @@ async def fold_for_ever(tenure: Tenure) -> None:
         Refused: COMPACTED; start again.
     """
     client = tenure.client
-    totals_prefix = tenure.places.success_total()
+    totals_prefix = tenure.places.count_total()
     while True:
         total_keys, revision = await read_all(client, totals_prefix, prefix=True)
         for key in total_keys:
             while await _fold(tenure, key.removeprefix(totals_prefix).decode()):
                 pass
-        entries_prefix = tenure.places.successes()
+        entries_prefix = tenure.places.count_done()
         count = 0
         watching = client.watch(
             entries_prefix, prefix=True, start_revision=revision + 1, no_delete=True
@@ -151,8 +151,8 @@ async def fold_for_ever(tenure: Tenure) -> None:
 
 async def _fold(tenure: Tenure, queue: str) -> bool:
     """Merge one page of entries beyond ENTRIES_KEPT into the total; return True if merged."""
-    key = tenure.places.success_total(queue)
-    prefix = tenure.places.successes(queue)
+    key = tenure.places.count_total(queue)
+    prefix = tenure.places.count_done(queue)
     reads = [ops.get(key), ops.get(prefix, prefix=True, count_only=True)]
     total_reply, entries = range_replies(await tenure.client.txn(success=reads))
     surplus = min(entries.count - ENTRIES_KEPT, PAGE_KEYS)

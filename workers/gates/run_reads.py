@@ -247,7 +247,7 @@ class RunHistory:
         self._client = client
         self._places = places
         self._rules = rules
-        self._prefix = places.firings(schedule)
+        self._prefix = places.fired_runs(schedule)
         self._newest_first: list[Fired] = []
         self._lone_stages: dict[int, list[Fired]] = {}
         self._index: _Index | None = None
@@ -556,7 +556,7 @@ def build_save_stages_op(places: Places, run: RunInfo, progress: bytes) -> TxnOp
     """
     stages_json = msgspec.json.encode(msgspec.json.decode(progress, type=_Stages))
     # If the history has already dropped the run, nothing would ever delete the copy.
-    is_forgotten = ops.missing(places.firing(run.schedule, run.number), prefix=True)
+    is_forgotten = ops.missing(places.fired_run(run.schedule, run.number), prefix=True)
     save_op = ops.put(saved_stages_key(places, run.schedule, run.number), stages_json)
     return ops.txn([is_forgotten], (), [save_op])
 

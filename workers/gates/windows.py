@@ -203,7 +203,7 @@ def success_queues(count_leaves: Iterable[CountedLeaf]) -> list[str]:
 def counted_keys(places: Places, leaf: CountedLeaf) -> bytes:
     """Return the key prefix to watch for changes that may affect a counting leaf."""
     is_done = isinstance(leaf, QueueSize) and leaf.place == "done"
-    return places.successes(leaf.queue) if is_done else places.queue(leaf.queue).dead
+    return places.count_done(leaf.queue) if is_done else places.queue(leaf.queue).dead
 
 
 @frozen

@@ -1,5 +1,7 @@
 """The keys of the job framework in the store; all other code takes them from here.
 
+An attribute is named after its key, or its docstring says why not.
+
 Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID are as in `job`):
 
     queue/Q/ready/ITEM         may be claimed now, in this order          value: Job
@@ -151,12 +153,12 @@ class QueueKeys:
     """The user who paused the queue."""
     limit: bytes = _prefixed_field("limit")
     """The limit that all jobs of the queue are under."""
-    stalled: bytes = _prefixed_field("wanted")
+    wanted_flag: bytes = _prefixed_field("wanted")
     """The steward's question whether a worker has room for the jobs under limits."""
-    room: bytes = _prefixed_field("idle")
+    idle_flag: bytes = _prefixed_field("idle")
     """A worker's answer. It lies between `held` and `idle`; one watch sees it and claims."""
     idle: bytes = _prefixed_field("idle/")
-    """Has no keys. Watches of `held` and `room` extend to its end."""
+    """Has no keys. The watch of `held` and `idle_flag` ends where this prefix ends."""
     wanted: bytes = _prefixed_field("wanted/")
     """What a worker needs to run left jobs, by kind."""
     left_jobs: bytes = _prefixed_field("left/")
@@ -230,7 +232,7 @@ class Places:
         return self.space + b"outbox/"
 
     @property
-    def outbox_marks(self) -> bytes:
+    def outbox_ahead(self) -> bytes:
         """The prefix of the rows that were enqueued ahead of others with their unique key."""
         return self.outbox + b"ahead/"
 
@@ -252,7 +254,7 @@ class Places:
         """Return the prefix of the pending spawns for one unique key."""
         return self.spawns + unique.encode() + b"/"
 
-    def standing(self, schedule: str) -> bytes:
+    def schedule_unique(self, schedule: str) -> bytes:
         """Return the prefix for a schedule's unfinished job or pipeline."""
         return self.unique(unique_of(schedule))
 
@@ -260,13 +262,13 @@ class Places:
         """Return the key of a schedule's backfill; for "", the prefix of all backfills."""
         return self.schedules + b"backfill/" + schedule.encode()
 
-    def firings(self, schedule: str) -> bytes:
+    def fired_runs(self, schedule: str) -> bytes:
         """Return the prefix of the records of the runs that a schedule recently started."""
         return self.schedules + b"fired/" + schedule.encode() + b"/"
 
-    def firing(self, schedule: str, number: int) -> bytes:
+    def fired_run(self, schedule: str, number: int) -> bytes:
         """Return the prefix of the record of one started run."""
-        return self.firings(schedule) + b"%016x/" % number
+        return self.fired_runs(schedule) + b"%016x/" % number
 
     def run_outcomes(self, schedule: str) -> bytes:
         """Return the prefix of a schedule's run outcomes.
@@ -283,7 +285,7 @@ class Places:
         """Return the key that tells whether durable functions have recorded steps in a run."""
         return self.run_outcome(schedule, number) + b"/steps"
 
-    def stage_ends(self, schedule: str) -> bytes:
+    def run_stages(self, schedule: str) -> bytes:
         """Return the key that is written when a stage of a run ends; it is among the outcomes."""
         return self.run_outcomes(schedule) + b"stages"
 
@@ -318,11 +320,11 @@ class Places:
         """Return the prefix of the signals to the runs of a schedule, by day or scheduled time."""
         return self.pipelines + b"signal/" + schedule.encode() + b"/"
 
-    def success_total(self, queue: str = "") -> bytes:
+    def count_total(self, queue: str = "") -> bytes:
         """Return the key that enables counting a queue's successes; for "", the prefix of all."""
         return self.groups + b"@count/total/" + queue.encode()
 
-    def successes(self, queue: str = "") -> bytes:
+    def count_done(self, queue: str = "") -> bytes:
         """Return the prefix of a queue's recent counted successes; for "", those of all queues."""
         return self.groups + b"@count/done/" + (queue.encode() + b"/" if queue else b"")
 
@@ -381,7 +383,7 @@ class Places:
         """Return the key of a rate limit's token bucket."""
         return self.limit(limit) + b"bucket"
 
-    def ledger(self, limit: str) -> bytes:
+    def spent(self, limit: str) -> bytes:
         """Return the prefix of the spent tokens of a limit's rate."""
         return self.limit(limit) + b"spent/"
 
@@ -472,7 +474,7 @@ class Places:
         """The prefix of the subscriptions to events."""
         return self.space + b"subscription/"
 
-    def subscribers(self, event_type: str) -> bytes:
+    def subscriptions_to(self, event_type: str) -> bytes:
         """Return the prefix of the subscriptions to one type of event."""
         return self.subscriptions + event_type.encode() + b"/"
 
@@ -482,7 +484,7 @@ class Places:
         return self.space + b"statistics/"
 
     @property
-    def last_successes(self) -> bytes:
+    def last_done(self) -> bytes:
         """The prefix of the last success of each function; it sorts before all counts."""
         return self.statistics + b".last/done/"
 
@@ -639,7 +641,10 @@ class Places:
 
     @property
     def invitation(self) -> bytes:
-        """The key with which the steward allows producers to admit jobs. Producers can read it."""
+        """The key with which the steward allows producers to admit jobs. Producers can read it.
+
+        It is not named after `@steward`, because `steward` is the prefix of the election.
+        """
         return self.features + b"@steward"
 
     def feature(self, name: str) -> bytes:
@@ -653,7 +658,10 @@ class Places:
 
     @property
     def tombstones(self) -> bytes:
-        """The prefix of worker tombstones whose leases have ended. Workers delete them."""
+        """The prefix of worker tombstones whose leases have ended. Workers delete them.
+
+        It is not named after `@ended`, because elsewhere that word means a job or a pipeline.
+        """
         return self.features + b"@ended/"
 
     @property

@@ -78,7 +78,7 @@ async def _drop_optional_ops(
     """Remove one kind of optional operation; return the same operations if none is left."""
     if (reduced := await _reduce_event_ops(client, places, operations)) != operations:
         return reduced
-    runs_prefix = places.firings("").removesuffix(b"/")
+    runs_prefix = places.fired_runs("").removesuffix(b"/")
 
     def forgets_receipts(operation: TxnOp) -> bool:
         return isinstance(operation, DeleteRange) and _is_write_under(operation, places.receipts)

@@ -351,7 +351,7 @@ def record_outcome(
         operation = ops.txn(
             [ops.missing(cancel_key) for cancel_key in cancels], [operation], otherwise
         )
-    run_key = places.firing(run.schedule, run.number) + started.encode()
+    run_key = places.fired_run(run.schedule, run.number) + started.encode()
     # The schedule may have deleted its record of the run; do not leave an outcome without one.
     return [ops.txn([ops.exists(run_key)], [operation])]
 
@@ -365,7 +365,7 @@ def note_steps(places: Places, run: RunInfo | None, *, has_steps: bool) -> list[
         return []
     key = places.run_steps(run.schedule, run.number)
     put_if_missing = ops.txn([ops.missing(key)], [ops.put(key, msgspec.json.encode(has_steps))])
-    is_forgotten = ops.missing(places.firing(run.schedule, run.number), prefix=True)
+    is_forgotten = ops.missing(places.fired_run(run.schedule, run.number), prefix=True)
     return [ops.txn([is_forgotten], (), [put_if_missing])]
 
 

@@ -28,7 +28,7 @@ _REFUND = re.compile(rb"refund (\d+) 0")
 
 def refund_op(places: Places, limit: str, units: int) -> TxnOp:
     """Build the operation that returns unused tokens; the job's admission must end with it."""
-    return ops.put(places.ledger(limit), b"refund %d 0" % units, sequence=True)
+    return ops.put(places.spent(limit), b"refund %d 0" % units, sequence=True)
 
 
 def refund_in(value: bytes) -> int:
@@ -65,7 +65,7 @@ def settlement_ops(
         left: the bucket; None to delete a full one.
         lacking: how many tokens it lacks of the burst.
     """
-    ledger = places.ledger(limit)
+    ledger = places.spent(limit)
     key = places.bucket(limit)
     first = ops.key_after(ledger)
     end = ops.prefix_end(ledger)

@@ -117,12 +117,13 @@ class QueueAccess:
         """
         client = self._tenure.client
         queue_keys = self._tenure.places.queue(queue)
-        await client.txn([self._tenure.guard()], [ops.put(queue_keys.stalled)])
+        await client.txn([self._tenure.guard()], [ops.put(queue_keys.wanted_flag)])
         await self._wait_for_event(
             queue_keys.held, ops.prefix_end(queue_keys.idle), revision, no_delete=True
         )
         await client.txn(
-            [self._tenure.guard()], [ops.delete(queue_keys.stalled), ops.delete(queue_keys.room)]
+            [self._tenure.guard()],
+            [ops.delete(queue_keys.wanted_flag), ops.delete(queue_keys.idle_flag)],
         )
 
     async def _wait_for_event(

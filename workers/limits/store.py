@@ -175,13 +175,13 @@ async def _add_ledger_buckets(
     """Fill in the buckets that producers have taken tokens from, by reading their ledgers."""
     ledger_views = [view for view in views.values() if view.bucket is _IN_LEDGER]
     replies = await read_each(
-        client, [ops.get(places.ledger(view.name), prefix=True) for view in ledger_views]
+        client, [ops.get(places.spent(view.name), prefix=True) for view in ledger_views]
     )
     for view, reply in zip(ledger_views, replies, strict=True):
         entries = list(reply.kvs)
         stored_bucket = None
         revision = 0
-        if entries and entries[0].key == places.ledger(view.name):
+        if entries and entries[0].key == places.spent(view.name):
             balance = entries.pop(0)
             stored_bucket = bucket_in(balance.value)
             revision = balance.mod_revision

@@ -282,7 +282,7 @@ def _build_marker_key(store: JobStore, row: Row) -> bytes:
 
 
 def _build_marker_prefix(store: JobStore, row: Row) -> bytes:
-    return store.places.outbox_marks + f"{row.new.job.unique}/".encode()
+    return store.places.outbox_ahead + f"{row.new.job.unique}/".encode()
 
 
 def _build_later_marker_range(store: JobStore, row: Row) -> tuple[bytes, bytes]:

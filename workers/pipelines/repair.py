@@ -65,7 +65,7 @@ async def try_commit_retry(
     guards += stop_children_txn.compare
     txn_ops += stop_children_txn.ops
     if run.schedule and not run.may_overlap and not retry.is_live:
-        active_runs_prefix = job_space.places.standing(run.schedule)
+        active_runs_prefix = job_space.places.schedule_unique(run.schedule)
         txn_ops.append(ops.put(active_runs_prefix + pipeline.encode()))
         if not overlap and _must_run_alone(retry):
             await check_no_overlap(job_space, retry)
@@ -139,7 +139,7 @@ async def check_no_overlap(job_space: JobSpace, retry: PreparedRetry) -> None:
         NotEnded: there is such a run.
     """
     if _must_run_alone(retry):
-        active_runs_prefix = job_space.places.standing(retry.run.schedule)
+        active_runs_prefix = job_space.places.schedule_unique(retry.run.schedule)
         active_kv = only(await job_space.client.get(active_runs_prefix, prefix=True, limit=1))
         if active_kv:
             active_id = active_kv.key.removeprefix(active_runs_prefix).decode()

@@ -72,7 +72,7 @@ async def read_replacement(
     client = job_space.client
     places = job_space.places
     with if_permitted():
-        history = places.firings(run.schedule)
+        history = places.fired_runs(run.schedule)
         revision = (await client.get(history)).revision
         later_runs = await read_later_runs(job_space, pipeline, run.info)
         if not for_repair:

@@ -156,7 +156,7 @@ async def _find_runs_noted_since(
         return []
     places = job_space.places
     start_kv = only(
-        await job_space.client.get(places.firing(run.schedule, run.number), prefix=True)
+        await job_space.client.get(places.fired_run(run.schedule, run.number), prefix=True)
     )
     notes = await read_keys(
         job_space.client,

@@ -224,7 +224,7 @@ class Stepper:
     async def _give_up_turn(self, snapshot: _Snapshot, run: Run) -> None:
         """Let a schedule start other runs once a replaced run has stopped between two stages."""
         if run == snapshot.run and not stages_in(run, StageState.OPEN, StageState.RUNNING):
-            turn = self._places.space.standing(run.schedule) + snapshot.id.encode()
+            turn = self._places.space.schedule_unique(run.schedule) + snapshot.id.encode()
             await self._job_space.client.txn(self._build_guards(snapshot), [ops.delete(turn)])
 
     async def _carry_out(
@@ -534,7 +534,7 @@ class Stepper:
             new_run.stages[name].state in STAGE_ENDED - {snapshot.run.stages[name].state}
             for name in changed_stages(snapshot.run, new_run)
         ):
-            opening_ops.append(ops.put(space.stage_ends(new_run.schedule)))
+            opening_ops.append(ops.put(space.run_stages(new_run.schedule)))
         if snapshot.source_records:  # nested, so that they count as one operation
             opening_ops.append(ops.txn((), snapshot.source_records))
         return guards, [*txn_ops, *opening_ops]
@@ -622,7 +622,7 @@ def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
     if after.state not in RUN_ENDED:
         return [ops.put(places.run(pipeline), encode_run(after))]
     cancel_keys = places.cancel(pipeline), places.soft_cancel(pipeline)
-    active_run_key = places.space.standing(after.schedule) + pipeline.encode()
+    active_run_key = places.space.schedule_unique(after.schedule) + pipeline.encode()
     event = LifecycleEvent(
         EventType(f"pipeline.{after.state.value}"),
         after.name,

@@ -253,7 +253,7 @@ def _key_and_group_permissions(
         for low, high in _ranges_without(index + scope, excluded_prefixes):
             yield permission("write", low, range_end=high, pattern=index + entry)
     # No pattern here, because these keys are deleted as ranges.
-    yield permission("write", layout.outbox_marks + scope, prefix=True)
+    yield permission("write", layout.outbox_ahead + scope, prefix=True)
     kind = ISOLATED_START.encode() if isolated else b""
     yield _grant_pattern(layout.starts + id_prefix, b"*/" + id_prefix + kind + b"*")
 

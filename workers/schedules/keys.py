@@ -70,7 +70,7 @@ class SchedulePlaces:
         return self.space.receipts + b"@schedule/"
 
     @property
-    def standings(self) -> bytes:
+    def schedule_uniques(self) -> bytes:
         """The prefix of the unique keys that the unfinished runs of all schedules hold."""
         return self.space.unique(unique_of(""))[:-1]
 
@@ -172,13 +172,13 @@ class SchedulePlaces:
         """Return the prefix of a schedule's edits."""
         return self.histories + name.encode() + b"/"
 
-    def firings(self, name: str) -> bytes:
+    def fired_runs(self, name: str) -> bytes:
         """Return the prefix of a schedule's recent runs."""
-        return self.space.firings(name)
+        return self.space.fired_runs(name)
 
-    def firing(self, name: str, number: int) -> bytes:
+    def fired_run(self, name: str, number: int) -> bytes:
         """Return the prefix of a schedule's run with the given number."""
-        return self.space.firing(name, number)
+        return self.space.fired_run(name, number)
 
     def backfill(self, name: str) -> bytes:
         """Return the key of a schedule's backfill."""
@@ -192,6 +192,6 @@ class SchedulePlaces:
         """Return the key of the last deadline that a schedule has missed."""
         return self.missed_deadlines + name.encode()
 
-    def standing(self, name: str) -> bytes:
+    def schedule_unique(self, name: str) -> bytes:
         """Return the prefix of the unique key that a schedule's unfinished run holds."""
-        return self.space.standing(name)
+        return self.space.schedule_unique(name)

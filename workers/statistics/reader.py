@@ -139,7 +139,7 @@ async def _read_range(job_space: JobSpace, start: bytes, end: bytes) -> dict[int
 
 async def read_last_successes(job_space: JobSpace) -> dict[str, LastSuccess]:
     """Return the last success of each function that has had one."""
-    prefix = job_space.places.last_successes
+    prefix = job_space.places.last_done
     kvs, _ = await read_all(job_space.client, prefix, prefix=True)
     return {
         key.removeprefix(prefix).decode(errors="replace"): success

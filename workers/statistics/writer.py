@@ -134,7 +134,7 @@ class StatisticsWriter:
         """Store the unwritten statistics. An error is logged, and the next call tries again."""
         self._has_changes.clear()
         marks = {
-            places.last_successes + name.encode(): msgspec.json.encode(success)
+            places.last_done + name.encode(): msgspec.json.encode(success)
             for name, success in self._successes.items()
         }
         self._successes = {}

@@ -85,7 +85,7 @@ async def _merge_additions(tenure: Tenure, run: str) -> None:
 async def _forget_old_runs(tenure: Tenure, schedule: str) -> None:
     """Delete the indexes of the runs that are older than a schedule's history."""
     keys = SpawnedKeys(tenure.places)
-    history_prefix = tenure.places.firings(schedule)
+    history_prefix = tenure.places.fired_runs(schedule)
     oldest = (await tenure.client.get(history_prefix, prefix=True, limit=1)).kvs
     first_number = oldest[0].key.removeprefix(history_prefix)[:16] if oldest else b"\xff"
     runs: set[str] = set()
@@ -101,7 +101,7 @@ async def _build_forget_txns(tenure: Tenure, run: str) -> list[PendingTxn]:
     """Build what deletes a run's stopped fan-outs or, if it has none, its index and its stop."""
     places = tenure.places
     keys = SpawnedKeys(places)
-    is_forgotten = ops.missing(places.firing(*parse_run_key(run)), prefix=True)
+    is_forgotten = ops.missing(places.fired_run(*parse_run_key(run)), prefix=True)
     fan_outs, revision = await read_all(tenure.client, keys.fan_outs(run), prefix=True)
     if fan_outs:
         return [

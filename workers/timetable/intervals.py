@@ -145,8 +145,8 @@ async def read_fired_for(
     client: KeyStore, places: Places, schedule: str, due_unix_ms: int, after: int = 0
 ) -> list[Fired]:
     """Like `read_fired`, but only for one scheduled time. The store filters the runs."""
-    prefix = places.firings(schedule)
-    start = places.firing(schedule, after + 1)
+    prefix = places.fired_runs(schedule)
+    start = places.fired_run(schedule, after + 1)
     value_prefix = b'{"due_unix_ms":%d,' % due_unix_ms
     pages = Pages(client, start, ops.prefix_end(prefix), limit=PAGE_RUNS, value_prefix=value_prefix)
     return [fired async for page in pages for kv in page.kvs if (fired := decode_fired(prefix, kv))]
@@ -156,8 +156,8 @@ async def read_fired(
     client: KeyStore, places: Places, schedule: str, after: int = 0
 ) -> list[Fired]:
     """Read a schedule's recorded runs whose numbers are above `after`, oldest first."""
-    prefix = places.firings(schedule)
-    start = places.firing(schedule, max(after, 0) + 1)
+    prefix = places.fired_runs(schedule)
+    start = places.fired_run(schedule, max(after, 0) + 1)
     pages = Pages(client, start, ops.prefix_end(prefix), limit=PAGE_RUNS)
     return [fired async for page in pages for kv in page.kvs if (fired := decode_fired(prefix, kv))]
 

@@ -36,7 +36,7 @@ class Observer:
         self.serving: set[str] = set()
         """The names of the live workers."""
         self._places = places
-        self._ledger = places.ledger(paced_limit)
+        self._ledger = places.spent(paced_limit)
         self._admitted = places.admitted(paced_limit)
         self._lost_s: dict[JobId, float] = {}
         self._return_revisions: dict[str, tuple[float, int]] = {}

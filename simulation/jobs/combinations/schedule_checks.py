@@ -101,10 +101,10 @@ class ScheduleLog:
         name = self._name
         changed = {e.kv.key: e.kv.value if e.kind is EventKind.PUT else b"" for e in events}
         # If a backfill continues a pipeline, `_add_run` checks its bound instead of the overlap.
-        is_fired = any(key.startswith(_KEYS.firings(name)) for key in changed)
+        is_fired = any(key.startswith(_KEYS.fired_runs(name)) for key in changed)
         for event in events:
             key = event.kv.key
-            if key.startswith(_KEYS.firings(name)) and event.is_create:
+            if key.startswith(_KEYS.fired_runs(name)) and event.is_create:
                 self._add_run(event)
             elif key.startswith(PLACES.run_outcomes(name)):
                 self._outcomes[key] = changed[key]
@@ -133,7 +133,7 @@ class ScheduleLog:
     # --- runs -----------------------------------------------------------------------------------
 
     def _add_run(self, event: Event) -> None:
-        fired = decode_fired(_KEYS.firings(self._name), event.kv)
+        fired = decode_fired(_KEYS.fired_runs(self._name), event.kv)
         if fired is None or self._schedule is None:
             raise Violation(f"{event.kv.key!r} is no firing of a schedule")
         due = fired.firing.due_unix_ms

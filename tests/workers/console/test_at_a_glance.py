@@ -38,7 +38,7 @@ def past(at, name, due, outcome, missed):
     yield ops.put(at.history(name), encode(Edit("set", schedule)), sequence=True)
     yield ops.put(at.state(name), encode(state))
     run = Interval(due, Cause.DUE, due, due - DAY_MS)
-    yield ops.put(at.firing(name, 1) + b"push:500000000000000010000", encode(run))
+    yield ops.put(at.fired_run(name, 1) + b"push:500000000000000010000", encode(run))
     yield ops.put(at.space.run_outcome(name, 1), msgspec.json.encode(outcome))
     if missed:
         yield ops.put(at.missed_due(name), encode(Interval(missed, Cause.DUE)))

@@ -250,7 +250,7 @@ def test_concurrent_writes_count_an_expired_job_once():
 def test_the_marks_of_successes_and_losses_stay_readable():
     at, run = Places(), RunInfo(7, 3, schedule="morning", cause="due")
     pushed = Job("push", headers={SCHEDULE_RULE: "{}", **run_headers(run)})
-    marks = {at.last_successes + b"push": msgspec.json.encode(LastSuccess(9, 2))}
+    marks = {at.last_done + b"push": msgspec.json.encode(LastSuccess(9, 2))}
     expiries = Expiries()
 
     async def make(moves):

@@ -160,7 +160,7 @@ async def test_a_new_steward_knows_the_tokens_that_producers_have_taken(is_settl
             await scene.add("a")
             await scene.run_all()
         await scene.advance(SETTLE_MS * is_settled)
-    assert len(await scene.items(scene.places.ledger("a"))) == (1 if is_settled else 4)
+    assert len(await scene.items(scene.places.spent("a"))) == (1 if is_settled else 4)
     (listed,) = await count_limits(scene.client, scene.places, scene.timer.now_unix_ms())
     assert (listed.room, (await scene.limits.show("a")).room) == (6, 6)
     for _ in range(10):
@@ -193,7 +193,7 @@ async def test_settling_keeps_the_tokens_that_the_steward_has_not_heard_of() -> 
     await scene.limits.set("a", Limit(rate=1, period_ms=3_600_000, burst=5))
     await scene.learn("a")
     assert [await scene.add("a") for _ in range(3)] == [READY] * 3
-    *_, heard, _ = (await scene.client.get(scene.places.ledger("a"), prefix=True)).kvs
+    *_, heard, _ = (await scene.client.get(scene.places.spent("a"), prefix=True)).kvs
     left = Bucket(3 * 3_600_000, scene.in_ms(0))
     await scene.client.txn(success=settlement_ops(scene.places, "a", heard.mod_revision, left, 2))
     assert [await scene.add("a") for _ in range(3)] == [READY, READY, PARKED]
@@ -203,11 +203,11 @@ async def test_settling_keeps_the_tokens_that_the_steward_has_not_heard_of() -> 
 async def test_producers_heed_a_bucket_that_was_stored_without_a_ledger() -> None:
     scene = _Scene()
     await scene.limits.set("t.*", Limit(rate=1, burst=5))
-    await scene.client.put(scene.places.ledger("t.a"), b"1", sequence=True)  # it is in the bucket
+    await scene.client.put(scene.places.spent("t.a"), b"1", sequence=True)  # it is in the bucket
     left = encode_bucket(Bucket(2_000, scene.in_ms(0)))
     await scene.client.put(scene.places.bucket("t.a"), left)
     async with at_work(scene, AdmissionChore):
-        (balance,) = (await scene.client.get(scene.places.ledger("t.a"))).kvs
+        (balance,) = (await scene.client.get(scene.places.spent("t.a"))).kvs
         (invitation,) = (await scene.client.get(scene.places.invitation)).kvs
         assert balance.create_revision < invitation.create_revision
     await scene.learn("t.b")
@@ -259,7 +259,7 @@ async def test_a_role_without_the_ledger_still_admits_under_other_limits(
     txn = scene.jobs.client.txn
 
     async def refusing(compare: Any = (), success: Any = (), failure: Any = ()) -> Any:
-        if repr(scene.places.ledger("a")) in repr(success):
+        if repr(scene.places.spent("a")) in repr(success):
             raise error_from(ErrorCode.PERMISSION_DENIED)
         return await txn(compare, success, failure)
 

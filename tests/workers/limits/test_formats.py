@@ -77,7 +77,7 @@ async def test_a_direct_admission_is_written_as_in_the_golden_file():
 async def test_a_refund_is_written_and_read_as_in_the_golden_file():
     world = JobWorld()
     await world.client.txn(success=[refund_op(world.places, "api", 3)])
-    (kv,) = (await world.client.get(world.places.ledger("api"), prefix=True)).kvs
+    (kv,) = (await world.client.get(world.places.spent("api"), prefix=True)).kvs
     assert {kv.key.decode(): kv.value.decode()} == REFUND
     assert refund_in(kv.value) == 3
     assert units_in(kv.value) == 0

@@ -155,7 +155,7 @@ async def test_a_queue_without_a_worker_gives_its_slots_up_until_one_asks():
         await world.end(held)
         await _let_time_out(world, 10)
         assert await _ready(world) == 0
-        await world.client.put(world.q.room, b"")
+        await world.client.put(world.q.idle_flag, b"")
         await settle()
         assert await _ready(world) == 2
 
@@ -174,8 +174,8 @@ async def test_a_queue_with_slow_workers_gets_more_time_and_does_not_starve():
                     await settle()
             if await world.claim():
                 return
-            await world.client.put(world.q.room, b"")
-            await world.client.delete(world.q.room)
+            await world.client.put(world.q.idle_flag, b"")
+            await world.client.delete(world.q.idle_flag)
         raise AssertionError("it was never ready when its worker asked")
 
 

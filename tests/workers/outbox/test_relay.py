@@ -164,7 +164,7 @@ def test_an_overtaken_row_gives_way_only_to_its_own_values(db, url, policy, is_r
                 kit.run()
         assert Relay(box, url).run_once() == 2 + is_repeated
         kit.run()
-        assert not kit.client.get(own.places.outbox_marks, prefix=True).kvs
+        assert not kit.client.get(own.places.outbox_ahead, prefix=True).kvs
     assert seen == [1, 2 if is_repeated else 0]
 
 
@@ -439,8 +439,8 @@ def test_a_call_whose_key_other_values_could_give_keeps_its_formats(kit):
     new = NewJob("default", job, 4, WhenTaken.REPLACE)
     assert (encode_row(new, b"shop/"), decode_row(golden["row"])) == (golden["row"], new)
     app.wait(enqueue_rows(app.wait(app.store()), [Row("0" * 32, 1, new)], is_ahead=True))
-    (mark,) = kit.client.get(app.places.outbox_marks, prefix=True).kvs
-    assert mark.key.startswith(app.places.outbox_marks + golden["mark"].encode())
+    (mark,) = kit.client.get(app.places.outbox_ahead, prefix=True).kvs
+    assert mark.key.startswith(app.places.outbox_ahead + golden["mark"].encode())
     staged = msgspec.structs.replace(job, group=group_of("0" * 20, "s"))
     other = filling_of("{a}-{b}", {"a": "x", "b": "y-z"}, None)
     for each in (staged, msgspec.structs.replace(staged, key_filling=other)):

@@ -392,7 +392,7 @@ def test_a_replaced_run_starts_no_further_stage_until_a_person_says_so():
         shop.app.schedules.run("payouts", due=DUE, again=True, overlap=True)
         shop.kit.advance(hours=5)
         assert (len(shop.payments), shop.state) == (1, "done")
-        assert not shop.kit.client.get(shop.app.places.standing("payouts"), prefix=True).kvs
+        assert not shop.kit.client.get(shop.app.places.schedule_unique("payouts"), prefix=True).kvs
         shop.app.pipelines.retry(replaced, "shares", again=True, allow_outdated=True)
         shop.kit.advance(minutes=1)
         assert len(shop.payments) == 2

@@ -382,13 +382,13 @@ def test_the_doctor_does_not_advise_the_retry_of_a_replaced_run(shop):
 def test_a_run_that_is_replaced_during_its_approval_is_not_approved(shop, monkeypatch):
     shop.send(north=5)
     client = shop.app.wait(shop.app.store()).client
-    history = shop.app.places.firings("nightly")
+    history = shop.app.places.fired_runs("nightly")
     send = client.txn
     last_kv = shop.kit.client.get(history, prefix=True).kvs[-1]
 
     async def txn(compare=(), success=(), failure=()):
         if any(condition.key == history for condition in compare):
-            await client.put(shop.app.places.firing("nightly", 99) + b"1" * 20, last_kv.value)
+            await client.put(shop.app.places.fired_run("nightly", 99) + b"1" * 20, last_kv.value)
         return await send(compare, success, failure)
 
     pipeline = shop.last_run.id

@@ -225,7 +225,7 @@ class KnownLimits:
         operations = [Put(queue_keys.ready + rank_digit, encoded_job, sequence=True)]
         operations += [replacements.get(op.key, op) for op in other_ops]
         for limit in rate_limits:
-            ledger_put = Put(places.ledger(limit), b"%d" % costs.get(limit, 1), same_sequence=True)
+            ledger_put = Put(places.spent(limit), b"%d" % costs.get(limit, 1), same_sequence=True)
             operations += (ledger_put, Put(places.bucket(limit), SEE_LEDGER))
         return PendingTxn(tuple(compare), tuple(operations))
 
@@ -291,7 +291,7 @@ def _require_room(places: Places, limit: str, terms: _Terms, units: int) -> Iter
     elif terms.concurrency:
         yield ops.count(places.admitted(limit), "<", terms.concurrency)
     if terms.rate:
-        yield from _at_most(places.ledger(limit), terms.burst_max - units)
+        yield from _at_most(places.spent(limit), terms.burst_max - units)
 
 
 def _at_most(prefix: bytes, units: int) -> tuple[Compare, Compare]:

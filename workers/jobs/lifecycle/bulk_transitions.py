@@ -103,7 +103,7 @@ def end_many(
 
 def unless_counted(places: Places, queue: str, op: Bulk) -> Bulk:
     """Wrap `end_many` so that it does nothing if the queue's successes are being counted."""
-    return Txn((ops.missing(places.success_total(queue)),), (op,))
+    return Txn((ops.missing(places.count_total(queue)),), (op,))
 
 
 def moved(op: Bulk, reply: Reply) -> list[bool]:

@@ -82,7 +82,7 @@ def emit(places: Places, event: LifecycleEvent, run: RunInfo | None = None) -> T
     event = msgspec.structs.replace(event, cause=event.cause[:CAUSE_CHARS_MAX])
     if run is not None:
         event = msgspec.structs.replace(event, schedule=run.schedule, due=run.due)
-    no_subscribers = ops.missing(places.subscribers(event.type), prefix=True)
+    no_subscribers = ops.missing(places.subscriptions_to(event.type), prefix=True)
     return Txn(
         (no_subscribers,), (), (ops.put(places.events, msgspec.json.encode(event), sequence=True),)
     )

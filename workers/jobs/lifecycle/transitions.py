@@ -738,7 +738,7 @@ def _get_success_counter(places: Places, queue: str) -> tuple[tuple[Compare, ...
 
     See `gates.counts`.
     """
-    return (ops.exists(places.success_total(queue)),), places.successes(queue)
+    return (ops.exists(places.count_total(queue)),), places.count_done(queue)
 
 
 def _build_group_end_ops(

@@ -576,7 +576,7 @@ class _ScheduleInputs:
             match leaf:
                 case QueueSize(queue=queue, place="done") if queue not in self._partitioned:
                     if opening.ends_unix_ms:
-                        successes = self._job_space.places.successes(queue)
+                        successes = self._job_space.places.count_done(queue)
                         self._extend_read_range(successes, ops.prefix_end(successes))
                     if await has_further_success(
                         self._job_space, leaf, run.info, opened_as, opening

@@ -43,7 +43,7 @@ async def delete_old_records(job_space: JobSpace, run: RunInfo) -> None:
             break
         due_digits = kv.key.removeprefix(prefix).partition(b"/")[0]
         if not await _has_pipeline(job_space, run.schedule, int(due_digits, 16)):
-            no_new_run = unchanged_since(places.firings(run.schedule), reply.revision)
+            no_new_run = unchanged_since(places.fired_runs(run.schedule), reply.revision)
             await client.txn([no_new_run], [ops.delete(prefix + due_digits, prefix=True)])
         start = ops.prefix_end(prefix + due_digits)
     oldest, newest = (

@@ -80,7 +80,7 @@ async def _erase_if_never_used(context: EditContext, name: str, action: str) -> 
     places = context.places
     history = await read_history(client, places, name)
     if len(history) == 2 and history[0].edit.action == action and not history[1].edit.schedule:
-        guards = [ops.missing(places.spec(name)), ops.missing(places.firings(name), prefix=True)]
+        guards = [ops.missing(places.spec(name)), ops.missing(places.fired_runs(name), prefix=True)]
         # With a state but no definition, the schedule would be listed as removed.
         await client.txn(guards, [ops.delete(places.state(name))])
         with if_permitted():

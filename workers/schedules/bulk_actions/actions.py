@@ -334,7 +334,7 @@ class Actions:
                     await work.carry_out(work.context, name, decide)
                     return
                 await (await self._receipts(name, key, request)).once(
-                    places.firings(name) if action_kind == "run" else places.history(name),
+                    places.fired_runs(name) if action_kind == "run" else places.history(name),
                     lambda client: work.carry_out(work.context.through(client), name, decide),
                 )
             except CoordError as error:

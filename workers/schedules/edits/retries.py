@@ -66,7 +66,9 @@ async def find_retry_objection(
     if is_paused(current, now):
         return f"its schedule {name} is paused{note}", []
     # Compare the schedule with the version from which the run was started.
-    fired = only(await job_space.client.get(places.firing(name, run.number), prefix=True, limit=1))
+    fired = only(
+        await job_space.client.get(places.fired_run(name, run.number), prefix=True, limit=1)
+    )
     start_revision = (
         fired.create_revision if fired else enqueued_revision(job_status.id.item.encode())
     )
@@ -86,7 +88,7 @@ async def find_retry_objection(
     if at_start and not at_start.starts_the_same(current):
         return f"its schedule {name} was corrected{note}, and it has the old arguments", []
     # Check whether the occurrence has moved, or has had another run since.
-    own_run = decode_fired(places.firings(name), fired) if fired else None
+    own_run = decode_fired(places.fired_runs(name), fired) if fired else None
     replaced_due = own_run.firing.stands_for_unix_ms if own_run else 0
     due = replaced_due or run.due_unix_ms
     current_due = Ledger(_edits_with_occurrences(history, own_run)).of_run(due).due_unix_ms
@@ -106,7 +108,9 @@ async def find_retry_objection(
         return f"its due time of {name} was {how}", []
     if 0 < job.expires_unix_ms <= now:
         return f"its run of {name} has expired at {iso(job.expires_unix_ms, run.zone)}", []
-    next_run_prefix = places.firing(name, (later_runs[-1].number if later_runs else run.number) + 1)
+    next_run_prefix = places.fired_run(
+        name, (later_runs[-1].number if later_runs else run.number) + 1
+    )
     # The retry must fail if the schedule is edited after these checks, or if another run starts,
     # which might be for the same occurrence.
     guards = [

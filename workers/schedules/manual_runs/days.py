@@ -236,7 +236,7 @@ def _build_mark_done_ops(
         record = Interval(hole.due_unix_ms, Cause.RUN, now_unix_ms, hole.start_unix_ms, {})
         run = RunInfo(hole.due_unix_ms, hole.start_unix_ms, schedule=name)
         steps += (
-            ops.put(space.firing(name, number) + NO_PIPELINE.encode(), encode(record)),
+            ops.put(space.fired_run(name, number) + NO_PIPELINE.encode(), encode(record)),
             ops.put(space.run_outcome(name, number), outcome),
             ops.put(space.run_steps(name, number), "false"),
             ops.delete(PipelinePlaces(space).failed_of(run), prefix=True),

@@ -450,7 +450,7 @@ async def _start(
             )
             is_additional = interval.is_for_now and not interval.stands_for_unix_ms
             backfill_guards = [] if is_additional else [no_new_backfill(context.places, snapshot)]
-            read_active_run = ops.get(context.places.standing(name), prefix=True, limit=1)
+            read_active_run = ops.get(context.places.schedule_unique(name), prefix=True, limit=1)
             stopping = await build_stop_children_txn(job_space, decision.old_children)
             # The guards fail if the steward, another request, a new backfill or a retry of the dead
             # job gets there first. Any of those could run the same occurrence twice.

@@ -46,7 +46,7 @@ async def plan_turn_releases(
         watches.follow(name, ())
         return []
     places = PipelinePlaces(job_space.places)
-    prefix = job_space.places.standing(name)
+    prefix = job_space.places.schedule_unique(name)
     turns, _ = await read_all(job_space.client, prefix, prefix=True)
     pipelines = {key: key.removeprefix(prefix).decode() for key in turns}
     watches.follow(name, [Trigger((places.run(pipeline),)) for pipeline in pipelines.values()])

@@ -75,7 +75,7 @@ class ScheduleCache:
         places = self._places
         async with (
             Mirror(client, places.open_actions) as actions,
-            Mirror(client, places.standings) as standings,
+            Mirror(client, places.schedule_uniques) as standings,
             Mirror(client, places.backfills) as backfills,
             Mirror(client, places.specs) as specs,
         ):
@@ -234,7 +234,7 @@ class ScheduleCache:
             self._active_runs.setdefault(name, set()).add(job_id)
 
     def _schedule_of_run(self, kv: KeyValue) -> str:
-        return self._name(kv, self._places.standings).rpartition("/")[0]
+        return self._name(kv, self._places.schedule_uniques).rpartition("/")[0]
 
     def _name(self, kv: KeyValue, prefix: bytes) -> str:
         return kv.key.removeprefix(prefix).decode(errors="replace")

@@ -263,7 +263,7 @@ class _Scheduler:
         if active_run is None or not is_pipeline_id(active_run):
             return snapshot
         has_ended = ops.missing(PipelinePlaces(self._tenure.places).run(active_run))
-        key = self._places.standing(snapshot.schedule.name) + active_run.encode()
+        key = self._places.schedule_unique(snapshot.schedule.name) + active_run.encode()
         (is_free,) = await self._try_commit([PendingTxn((has_ended,), (ops.delete(key),))])
         return evolve(snapshot, standing=None) if is_free else snapshot
 

@@ -31,7 +31,7 @@ def build_delete_ops(places: SchedulePlaces, name: str) -> list[TxnOp]:
     )
     prefixes: tuple[bytes, ...] = (
         places.history(name),
-        places.firings(name),
+        places.fired_runs(name),
         places.space.run_outcomes(name),
     )
     prefixes += (places.space.openings(name), places.space.day_signals(name))
@@ -44,7 +44,7 @@ def build_expiry_txn(places: SchedulePlaces, snapshot: ScheduleSnapshot) -> Pend
     """Return the transaction that deletes a schedule if it is still idle and unchanged."""
     name = snapshot.schedule.name
     idle_guards = (
-        ops.missing(places.standing(name), prefix=True),
+        ops.missing(places.schedule_unique(name), prefix=True),
         ops.missing(places.backfill(name)),
     )
     delete_declaration = ops.delete(record_key(places.space, "schedule", name))

@@ -140,7 +140,7 @@ async def read_schedules(
         reads += [
             ops.get(places.spec(name)),
             ops.get(places.state(name)),
-            ops.get(places.standing(name), prefix=True, limit=1),
+            ops.get(places.schedule_unique(name), prefix=True, limit=1),
             ops.get(places.backfill(name)),
             ops.get(places.space.queue(queue).limit, count_only=True),
         ]
@@ -179,9 +179,9 @@ async def read_schedule(
 
 
 def active_job(places: SchedulePlaces, name: str, kv: KeyValue) -> StartedId | None:
-    """Return the run's ID from a key under `places.standing(name)`; None if it is invalid."""
+    """Return the run's ID from a key under `places.schedule_unique(name)`; None if invalid."""
     try:
-        return started_id(kv.key.removeprefix(places.standing(name)).decode())
+        return started_id(kv.key.removeprefix(places.schedule_unique(name)).decode())
     except CoordError, UnicodeDecodeError:
         return None
 
@@ -562,7 +562,7 @@ def _build_run_txn(
     The caller must store that state, and add the conditions that the snapshot is unchanged.
     """
     schedule = snapshot.schedule
-    unique_prefix = places.standing(snapshot.schedule.name)
+    unique_prefix = places.schedule_unique(snapshot.schedule.name)
     # An overlapping run does not take the unique key, which marks the schedule as having a run.
     is_backfill = interval.cause is Cause.BACKFILL
     if is_backfill:
@@ -596,7 +596,7 @@ def _build_run_txn(
     record = msgspec.structs.replace(interval, fired_unix_ms=now_unix_ms, params=params)
     steps += (
         _put_with_run_id(
-            interval, places.firing(schedule.name, info.number) + job_id_prefix, encode(record)
+            interval, places.fired_run(schedule.name, info.number) + job_id_prefix, encode(record)
         ),
     )
     new_state = msgspec.structs.replace(
@@ -631,7 +631,7 @@ def _build_trim_history_ops(
         if oldest_kept <= 1:
             return []
         return [
-            ops.delete(places.firings(name), range_end=places.firing(name, oldest_kept)),
+            ops.delete(places.fired_runs(name), range_end=places.fired_run(name, oldest_kept)),
             ops.delete(space.run_outcomes(name), range_end=space.run_outcome(name, oldest_kept)),
         ]
 
@@ -653,4 +653,4 @@ def _build_trim_history_ops(
 
 def _still_active_guard(places: SchedulePlaces, schedule: Schedule, run_id: str) -> Compare:
     """Return the condition that a run still holds the schedule's unique key."""
-    return ops.exists(places.standing(schedule.name) + run_id.encode())
+    return ops.exists(places.schedule_unique(schedule.name) + run_id.encode())

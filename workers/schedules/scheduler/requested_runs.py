@@ -361,7 +361,7 @@ async def _start_requested_run(
     guards += stopping.compare
     steps = [*run_txn.ops, *stopping.ops, *purge]
     receipt = await Receipts(job_space, scope, prefix).once(
-        places.firings(name),
+        places.fired_runs(name),
         lambda client: client.txn([tenure.guard(), *guards, *run_txn.compare], steps),
     )
     # A request that comes twice finds the first one's receipt, and has started nothing.

@@ -135,7 +135,7 @@ class ScheduleRuns(ScheduleReads):
             codecs.fingerprint if codecs else None,
         )
         receipt = await receipts.once(
-            self.places.firings(name),
+            self.places.fired_runs(name),
             lambda client: self._run(name, self._context.through(client), options | {"warn": warn}),
         )
         assert receipt is not None
@@ -400,7 +400,9 @@ class ScheduleRuns(ScheduleReads):
     async def standing(self, name: str) -> StartedId | None:
         """Return the ID of a schedule's unfinished run; None if it has none or allows overlap."""
         places = self._context.places
-        kv = only(await self._context.client.get(places.standing(name), prefix=True, limit=1))
+        kv = only(
+            await self._context.client.get(places.schedule_unique(name), prefix=True, limit=1)
+        )
         return None if kv is None else active_job(places, name, kv)
 
     async def firings(self, name: str) -> tuple[Fired, ...]:
@@ -410,7 +412,7 @@ class ScheduleRuns(ScheduleReads):
     async def new_firings(self, name: str) -> AsyncGenerator[Fired]:
         """Yield each job that a schedule enqueues from now on."""
         check_name("schedule", name)
-        prefix = self._context.places.firings(name)
+        prefix = self._context.places.fired_runs(name)
         async with Mirror(self._context.client, prefix) as mirror:
             while True:
                 for event in await mirror.change():

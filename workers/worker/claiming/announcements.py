@@ -110,7 +110,9 @@ class Announcements:
         """Write the key that tells the steward that this worker has room for `queue`."""
         try:
             with session_ends(self._session):
-                await self._client.put(self._places.queue(queue).room, lease=self._session.lease)
+                await self._client.put(
+                    self._places.queue(queue).idle_flag, lease=self._session.lease
+                )
         except (Unavailable, MaybeDone) as error:
             log.warning("cannot request jobs", worker=self._settings.name, error=str(error))
             await pause_before_retry(error)
@@ -146,7 +148,7 @@ class Announcements:
         async with watch_context as watch:
             for queue in await queues_with(client, self._places, (queue_pattern,), (_WANTED,)):
                 self._on_left(queue, 0)
-                if (await client.get(self._places.queue(queue).stalled)).kvs:
+                if (await client.get(self._places.queue(queue).wanted_flag)).kvs:
                     self._mark_stalled(queue)
             self.unread.pop(queue_pattern, None)
             self._on_news()
@@ -154,7 +156,7 @@ class Announcements:
                 for kv in (event.kv for event in (await next_batch(watch)).events):
                     if (changed_queue := queue_of_key(self._places, kv.key, (_WANTED,))) is None:
                         continue
-                    if kv.key == self._places.queue(changed_queue).stalled:
+                    if kv.key == self._places.queue(changed_queue).wanted_flag:
                         self._mark_stalled(changed_queue)
                     else:
                         self._on_left(changed_queue, kv.mod_revision)

@@ -64,7 +64,7 @@ def test_a_job_moves_in_bulk_only_if_that_equals_its_single_transition(
     assert (row == admit_if(PLACES, ID, parked, job, ()).nested()) is can_admit_many(job, parked)
     lease, records = job.result_ttl_ms and 3, [encode_record(outcome, job)]
     (row,) = _rows(end_many(PLACES, "mail", [job.limits], "w", [held], records, lease))
-    move, counting = end_held(PLACES, ID, job, "w", outcome, lease), PLACES.success_total("mail")
+    move, counting = end_held(PLACES, ID, job, "w", outcome, lease), PLACES.count_total("mail")
     steps = [op for op in move.ops if getattr(op, "compare", ()) != (ops.exists(counting),)]
     assert (row == ops.txn(move.compare, steps)) is can_end_many(job)
 

@@ -129,7 +129,7 @@ def test_an_unclear_deadline_is_refused(kit: Kit, nightly: Nightly, value: objec
 async def test_each_miss_of_an_outage_is_emitted_once_while_stewards_die(
     world: ScheduleWorld,
 ) -> None:
-    await world.client.put(PLACES.subscribers(EventType.DEADLINE_MISSED) + b"alert")
+    await world.client.put(PLACES.subscriptions_to(EventType.DEADLINE_MISSED) + b"alert")
     await world.schedules.set(minutely(finish_by="10s", catch_up_ms=MINUTE_MS))
     await world.advance(10 * MINUTE_MS)
     await world.steward()

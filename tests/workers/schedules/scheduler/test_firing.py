@@ -54,6 +54,6 @@ def test_a_step_is_guarded_by_all_it_was_decided_from() -> None:
     assert set(move.compare) == {
         ops.modified(PLACES.spec("s"), "==", 7),
         ops.value(PLACES.state("s"), "==", encode(state)),
-        ops.missing(PLACES.standing("s"), prefix=True),
+        ops.missing(PLACES.schedule_unique("s"), prefix=True),
         ops.missing(PLACES.space.queue("default").limit),
     }

@@ -117,7 +117,7 @@ def test_counting_begins_with_the_edit_unless_the_role_must_leave_it_to_the_stew
         night = Schedule.of_pipeline(f"push-{user}", Pipeline("night", (stage,)), Cron(far_cron(9)))
         async with acting(endpoints, user) as store:
             await store.set(night)
-            return bool((await store.client.get(Places().success_total("uploads"))).kvs)
+            return bool((await store.client.get(Places().count_total("uploads"))).kvs)
 
     assert not asyncio.run(is_counted_after_an_edit_by("mia"))
     assert asyncio.run(is_counted_after_an_edit_by("operator"))
@@ -228,7 +228,7 @@ def test_the_role_replaces_a_waiting_run_in_one_transaction(endpoints: str) -> N
             assert [(run.id, run.state) for run in runs] == [(old, "cancelled"), (new, "waiting")]
             outcome, start = [
                 (await store.client.get(key("push-resent", number), prefix=True)).kvs[0]
-                for key, number in ((Places().run_outcome, 1), (Places().firing, 2))
+                for key, number in ((Places().run_outcome, 1), (Places().fired_run, 2))
             ]
             assert outcome.mod_revision == start.mod_revision
 

@@ -146,7 +146,7 @@ async def test_waiting_jobs_get_processes_without_losing_attempts_or_tokens(stor
         assert {(await store.wait(job_id)).state for job_id in job_ids} == {State.DONE}
 
         async def count_tokens():
-            ledger = await store.client.get(Places().ledger("quota"), prefix=True)
+            ledger = await store.client.get(Places().spent("quota"), prefix=True)
             return sum(units_in(kv.value) for kv in ledger.kvs)
 
         assert await count_tokens() <= 5

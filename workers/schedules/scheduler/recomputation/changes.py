@@ -54,9 +54,9 @@ class Changes:
         runs = []
         for name, number in sorted(self.ended):
             record = only(
-                await job_space.client.get(job_space.places.firing(name, number), prefix=True)
+                await job_space.client.get(job_space.places.fired_run(name, number), prefix=True)
             )
-            if record and (fired := decode_fired(job_space.places.firings(name), record)):
+            if record and (fired := decode_fired(job_space.places.fired_runs(name), record)):
                 due = fired.firing.due_unix_ms
                 runs.append(RunInfo(due, due, schedule=name, covered=fired.firing.covered))
         return runs
@@ -79,7 +79,7 @@ class InputWatch:
             for leaf in partition_leaves(stage.gate)
         )
         self._awaited_stage_ends = {
-            job_space.places.stage_ends(leaf.schedule)
+            job_space.places.run_stages(leaf.schedule)
             for leaf in pipeline.store_leaves
             if isinstance(leaf, RunDone) and leaf.stage
         }
@@ -137,7 +137,7 @@ class InputWatch:
     def _record_ended_run(self, schedule: str, event: Event) -> None:
         key = event.kv.key
         number = key.removeprefix(self._job_space.places.run_outcomes(schedule))
-        if key == self._job_space.places.stage_ends(schedule):  # it does not say which run
+        if key == self._job_space.places.run_stages(schedule):  # it does not say which run
             self._changes.is_unknown |= key in self._awaited_stage_ends
         elif event.kind is EventKind.PUT and b"/" not in number:
             self._changes.ended.add((schedule, int(number, 16)))
