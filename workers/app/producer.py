@@ -55,7 +55,7 @@ from coord.workers.jobs.job import JobId
 lazy from coord.workers.flows.foreseen_waits import signal_names
 lazy from coord.workers.flows.plaintext import find_if_allowed
 lazy from coord.workers.jobs.operations.ids import resolved
-lazy from coord.workers.jobs.operations.legacy_keys import with_held_legacy_keys
+lazy from coord.workers.jobs.operations.older_keys import with_held_legacy_keys
 lazy from coord.workers.jobs.store import JobStore
 lazy from coord.workers.worker_registry import WorkerEntry, read_live_workers
 

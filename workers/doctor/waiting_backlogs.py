@@ -62,6 +62,7 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitView
+from coord.workers.older.codes import code_of_old_text
 from coord.workers.overview.unrunnable import UnrunnableGroup
 from coord.workers.overview.values import Overview
 from coord.workers.worker_registry import CurrentJob, unrunnable_text
@@ -441,7 +442,7 @@ class _BacklogReader:
         """Return a job's progress message if it waits for another job's result; else ""."""
         report = self._overview.progress.get(job.id)
         message = report.message if report else ""
-        code = job.progress_code or cause_codes.code_of_old_text(message)
+        code = job.progress_code or code_of_old_text(message)
         return message if code == cause_codes.WAITING_FOR_JOB else ""
 
     async def _read_last_arrival(self, head: KeyValue) -> tuple[int, int]:

@@ -4,7 +4,8 @@ The API:
   flow, async_flow  the API, and the code that performs the I/O of a run
   base, errors      what `Flow` and `AsyncFlow` share; their exceptions
   replay/           what each call of the API does, as generators of effects (no I/O)
-  repeat, loop      the rounds of `flow.repeat`, and the iterators of the older `flow.loop`
+  repeat            the rounds of `flow.repeat`
+  older_loop        the iterators of `flow.loop`, for jobs that were recorded with it
   deadlines         converts durations and times to Unix milliseconds
 
 Steps:
@@ -20,7 +21,7 @@ Async functions:
 
 What is recorded:
   journal, records   the records of one job: in memory, and as stored (no I/O)
-  note_codes         the stored codes of notes and decisions, and their texts in old releases
+  note_codes         the stored codes of notes and decisions
   error_text         messages and tracebacks of exceptions, as they are recorded
   plain_values       values as plain msgpack
   values             values with their classes and codecs
@@ -37,6 +38,7 @@ Reading the application's code:
 In the worker process:
   messages       requests from the child process to its worker
   recorder       the worker's side: reads and writes under the claim of the job
+  older_children  finds the functions that share a child job without being recorded as its owners
   running_steps  the steps that a function is running now
   waker          wakes functions whose signals, jobs or fixes have arrived
   suspensions    the index of suspended jobs

@@ -22,8 +22,8 @@ from coord.workers.flows.base import PLAIN, FlowBase, inspector_here
 from coord.workers.flows.deadlines import TimeLimit
 from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.flow import await_within_limit
-from coord.workers.flows.loop import AsyncLoop
 from coord.workers.flows.messages import Answer, AwaitJob, Enqueue, Request, decode_answer
+from coord.workers.flows.older_loop import AsyncLoop
 from coord.workers.flows.pending_call import PendingCall
 from coord.workers.flows.repeat import Done, Rounds
 from coord.workers.flows.replay.effects import (

@@ -1,7 +1,7 @@
 """Hashes values, so that a replay can tell whether a call matches its record in the journal.
 
-Examples are the duration of a sleep, the items of a loop, and the arguments of steps that versions
-0.3.0 and 0.4.0 recorded. Journals store these hashes, so a value must have the same hash in every
+Examples are the duration of a sleep, the items of a loop, and the arguments of steps in
+`replay.older_records`. Journals store these hashes, so a value must have the same hash in every
 process and every release.
 """
 

@@ -13,8 +13,8 @@ from coord.errors import Misuse
 from coord.workers.flows.base import PLAIN, FlowBase, current_task_calls, inspector_here
 from coord.workers.flows.deadlines import TimeLimit
 from coord.workers.flows.errors import Suspended
-from coord.workers.flows.loop import Loop
 from coord.workers.flows.messages import Answer, decode_answer
+from coord.workers.flows.older_loop import Loop
 from coord.workers.flows.repeat import Done, Rounds
 from coord.workers.flows.replay.calls import TaskCalls
 from coord.workers.flows.replay.effects import (

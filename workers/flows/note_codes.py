@@ -1,8 +1,6 @@
 """The stored codes that say what the note of a journal record means, and what a decision is about.
 
-A note is a message for people; code reads `Record.code` instead. Releases before 0.8.0 stored no
-code, so this module is the one place that has their texts. Do not change these when a message
-changes.
+A note is a message for people; code reads `Record.code` instead.
 """
 
 UNREADABLE_RESULT = "unreadable_result"
@@ -12,12 +10,10 @@ MISTAKE = "mistake"  # only in old records; see `Record.is_mistake`
 ARGUMENTS_IGNORED = "arguments_ignored"
 OTHER = "other"
 
-OLD_PREFIXES = {
+NOTES = {
     UNREADABLE_RESULT: "this release cannot read its value",
     UNSTORED_RESULT: "its result cannot be kept",
     SHARED_CRASH: "its process has died with other jobs in it",
-    MISTAKE: "a mistake in the code",
-    ARGUMENTS_IGNORED: "called with other arguments",
 }
 
 
@@ -34,12 +30,3 @@ class Topic:
     LOOP_FUNCTION = "has another function than its finished rounds had"
     LOOP_VARIABLE = "would lose at a replay what its rounds change in `{}`"
     DEPRECATED_PATCH = "deprecated_patch"
-
-
-def code_of_old_note(note: str) -> str:
-    """Return the code of a note that was stored without one."""
-    if note:  # a replay asks for every record, and few have a note
-        for code, prefix in OLD_PREFIXES.items():
-            if note.startswith(prefix):
-                return code
-    return OTHER

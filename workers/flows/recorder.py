@@ -52,6 +52,7 @@ from coord.workers.flows.messages import (
     decode_question,
     encode,
 )
+from coord.workers.flows.older_children import find_awaited_by_others
 from coord.workers.flows.records import SUSPENDED
 from coord.workers.flows.running_steps import Clocks, RunningSteps
 from coord.workers.flows.suspensions import index_op
@@ -69,14 +70,11 @@ from coord.workers.jobs.lifecycle.durable import (
     FlowKeys,
     Mark,
     build_cancel_to_undo_op,
-    decode_awaited,
     decode_user_action,
-    job_under,
     marked,
     origins_under,
 )
-from coord.workers.jobs.operations.old_children import is_undoing
-from coord.workers.jobs.operations.ownership import give_up_child, is_recorded_owner
+from coord.workers.jobs.operations.ownership import give_up_child
 from coord.workers.jobs.operations.purge import newest_first
 from coord.workers.jobs.queries.lookup import find_all, find_at
 from coord.workers.jobs.queries.status import JobStatus
@@ -745,7 +743,7 @@ class Recorder:
             jobs.update(JobId.parse(job) for place, _, job in names if place.endswith("/open"))
         if shared := set(map(JobId.parse, request.shared)):
             jobs |= shared
-            jobs -= await self._find_awaited_by_others(keys.id, shared)
+            jobs -= await find_awaited_by_others(self._store.job_space, keys.id, shared)
         # The newest go first, or each end would let the next child of a fan-out start.
         ordered_jobs = newest_first(jobs - set(request.spared))
         for start in range(0, len(ordered_jobs), JOBS_AT_ONCE):
@@ -753,30 +751,6 @@ class Recorder:
             for error in filter(None, await asyncio.gather(*cancellations, return_exceptions=True)):
                 raise error
         return Answer(0, tuple(stopping))
-
-    async def _find_awaited_by_others(self, parent: JobId, jobs: set[JobId]) -> set[JobId]:
-        """Return the jobs that another function waits for without being one of their owners.
-
-        Version 0.7.0 recorded no owners. A function that is being undone does not count.
-        """
-        prefix = self._places.awaited
-        needed = set[JobId]()
-        async for page in Pages(self._client, prefix, limit=JOBS_AT_ONCE):
-            for kv in page.kvs:
-                awaited_jobs = {*job_list for job_list in decode_awaited(kv.value)} & jobs
-                if (
-                    awaited_jobs - needed
-                    and (waiter := job_under(prefix, kv.key))
-                    and waiter != parent
-                ):
-                    keys = FlowKeys(self._places, waiter)
-                    if not await is_undoing(self._client, keys):
-                        needed |= {
-                            job
-                            for job in awaited_jobs
-                            if not await is_recorded_owner(self._store.job_space, keys, job)
-                        }
-        return needed
 
 
 def _log_outage(error: CoordError) -> None:

@@ -15,6 +15,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.flows import note_codes
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JournalLine
+from coord.workers.older.codes import code_of_old_note
 
 RECORDS_MAX = 100_000  # per job; each replay reads them all
 JOURNAL_BYTES_MAX = 64 * 1024 * 1024
@@ -165,7 +166,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     @property
     def code(self) -> str:
         """The meaning of the record's note, whichever release wrote it; see `note_codes`."""
-        return self.note_code or note_codes.code_of_old_note(self.note)
+        return self.note_code or code_of_old_note(self.note)
 
     def with_note(self, note: str, code: str = note_codes.OTHER) -> Record:
         """Return a copy with another note and its code; "" removes both."""

@@ -77,7 +77,7 @@ class RunningSteps:
             return False
         steps = list(self._steps.values())
         code = note_codes.SHARED_CRASH if is_shared else ""
-        note = note_codes.OLD_PREFIXES.get(code, "")
+        note = note_codes.NOTES.get(code, "")
         self._write_records(
             steps, Status.CRASHED, error=crash[-CAUSE_CHARS_MAX:], note=note, note_code=code
         )

@@ -31,10 +31,10 @@ from coord.workers.values.classes import (
     field_names,
     find_class,
     join,
-    mark_unset,
     split,
     with_subclasses,
 )
+from coord.workers.values.older_shapes import UNSET, mark_unset
 from coord.workers.values.plain import checkable, is_converted_type, to_plain
 from coord.workers.values.qualified_names import qualified_name
 
@@ -46,7 +46,6 @@ ERROR_BODY_BYTES_MAX = 32 * 1024  # of an HTTP response among them
 # the annotation alone restores the value. Shapes of version 0.4.0 lack that byte.
 _FITTING = b"f"
 _UNFITTING = b"u"
-_UNSET = "unset"  # begins a shape of version 0.4.0 that lists only the unset fields of models
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder().decode
 
@@ -270,7 +269,7 @@ def _unpack_with_shape(packed: bytes, shape: bytes, kind: Any) -> Any:
     try:
         shape = shape[1:] if shape.startswith((_FITTING, _UNFITTING)) else shape
         tree = _unpack(zlib.decompress(shape)) if shape else None
-        if tree and tree[0] == _UNSET:
+        if tree and tree[0] == UNSET:
             return mark_unset(_unpack_as_type(packed, kind), tree[1])
         return join(_unpack(packed), tree, tuple(classes_in(kind)))
     except Exception as error:  # noqa: BLE001 - see `join`

@@ -34,7 +34,7 @@ def with_declaration(
     if options.unique is not None and (is_secret or is_key_function(options.unique.key)):
         changed_options["unique"] = _IN_CODE
     elif options.unique is not None and isinstance(options.unique.key, AllArguments):
-        # Not "args", from which 0.11.0 would compute another key. It refuses None.
+        # None stands for all arguments.
         changed_options["unique"] = attrs.asdict(options.unique) | {"key": None}
     shapes = {parameter.name: shape_of(parameter.annotation) for parameter in signature.parameters}
     shapes = {

@@ -12,7 +12,7 @@ The runs of a scheduled time share what they have counted and accepted. Each run
 own opening, which tells what input that run has used.
 
 A straggler is a job that succeeds soon after a stage has opened, and so may belong to that run or
-to the next one. `pipelines.gating.legacy_counts` decides which. This module only stores the fields
+to the next one. `pipelines.gating.older_counts` decides which. This module only stores the fields
 that it needs for that.
 """
 

@@ -28,6 +28,7 @@ from coord.workers.jobs.run_info import (
     RunLabel,
     RunOutcome,
 )
+from coord.workers.older.codes import code_of_old_skip, code_of_old_stop
 from coord.workers.pipelines import cause_codes
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, StageWhen
 
@@ -175,7 +176,7 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def is_skipped_at_timeout(self) -> bool:
         """Whether the stage was skipped because its gate did not open in time."""
-        code = self.cause_code or cause_codes.code_of_old_skip(self.cause)
+        code = self.cause_code or code_of_old_skip(self.cause)
         return self.state is StageState.SKIPPED and code == cause_codes.GATE_TIMEOUT
 
     @property
@@ -324,7 +325,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
     @property
     def has_only_failed(self) -> bool:
         """Whether the run ended because stages failed, rather than by a cancel or timeout."""
-        code = self.cause_code or cause_codes.code_of_old_stop(self.cause)
+        code = self.cause_code or code_of_old_stop(self.cause)
         return self.state is RunState.FAILED and code == cause_codes.STAGE_FAILED
 
     def with_stage(self, name: str, stage: StageRun) -> Run:

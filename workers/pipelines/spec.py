@@ -43,7 +43,6 @@ from coord.workers.jobs.fields.partition_names import partition_name
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.fields.type_notes import add_note_headers
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
-from coord.workers.jobs.lifecycle.retry_time import without_patience
 
 KEEP_MS_DEFAULT = 7 * DAY_MS
 StageWhen = Literal["success", "failure", "ended", "always"]
@@ -491,13 +490,6 @@ def map_calls(pipeline: Pipeline, change: Callable[[JobTemplate, Stage], JobTemp
         for stage in pipeline.stages
     )
     return replace(pipeline, stages=tuple(stages))
-
-
-def without_patient_jobs(pipeline: Pipeline) -> Pipeline:
-    """Return a pipeline that 0.11.0 can read: its patient jobs get five attempts."""
-    return map_calls(
-        pipeline, lambda call, _: replace(call, backoff=without_patience(call.backoff))
-    )
 
 
 def _with_calls(stage: Stage, calls: list[JobTemplate]) -> Stage:

@@ -2,7 +2,7 @@
 
 Each function takes the prefix of the space, and the queues if the role can be restricted to some.
 `coord role add NAME --like ROLE` uses them, and `coord role renew` applies them again. So a new
-prefix is added here, and to `is_newer_than_0_4`; the code that uses it needs no fallback.
+prefix is added here, and to `older_permissions`; the code that uses it needs no fallback.
 
 A job's id begins with its queue. So a role for some queues gets a prefix where keys begin with the
 id, and a pattern in the indexes, where they end with it.
@@ -178,22 +178,6 @@ def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     )
     ranges = _ranges_without(space, excluded_prefixes)
     return (*viewer(space), *(permission("write", low, range_end=high) for low, high in ranges))
-
-
-def is_newer_than_0_4(given: Permission, space: bytes) -> bool:
-    """Tell whether 0.4.0 left out a permission, so that its roles are recognized without it."""
-    layout = Places(space)
-    keys = SchedulePlaces(layout)
-    records = (record_key(layout, "limit"), record_key(layout, "schedule"))
-    newer_prefixes = (
-        *records,
-        layout.partitions,
-        layout.acknowledgements,
-        keys.all_of_actions,
-        keys.all_misses,
-        layout.builds,
-    )
-    return given.range_end in (b"", prefix_end(given.key)) and given.key.startswith(newer_prefixes)
 
 
 def _reject_queues(queues: Sequence[str]) -> None:

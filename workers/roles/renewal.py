@@ -27,7 +27,7 @@ from coord.errors import Misuse
 from coord.version import VERSION
 from coord.workers.jobs.fields.names import is_name
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
-from coord.workers.roles.predefined import is_newer_than_0_4
+from coord.workers.roles.older_permissions import is_newer_than_0_4
 from coord.workers.schedules.keys import SchedulePlaces
 
 _LANDMARKS = (b"worker/", b"queue/", b"signal/", b"schedule/")  # what follows a space in a key

@@ -5,6 +5,7 @@ settings, setting_types  a schedule as the flat settings that people give
 job_settings, message    the job of a schedule, and the text by which people know it
 argument_types           the classes of that job's arguments
 job_keys                 that job's unique key, if workers cannot compute it
+older_defaults           the defaults with which earlier releases stored a declaration
 store                    `ScheduleStore`, the entry point to the packages below
 store_methods/           the methods of that store, by subject
 pauses/                  pauses and skips (no I/O)

@@ -27,9 +27,9 @@ from coord.workers.jobs.fields.type_notes import (
 )
 from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
-from coord.workers.jobs.lifecycle.retry_time import without_patience
 from coord.workers.jobs.run_info import RunOutcome
-from coord.workers.pipelines.spec import Pipeline, without_patient_jobs
+from coord.workers.older.edits import find_old_rollback
+from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.merge import same
 from coord.workers.timetable.calendar import Calendar
 from coord.workers.timetable.intervals import Cause as Cause
@@ -299,17 +299,6 @@ def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedul
     )
 
 
-def with_older_defaults(schedule: Schedule) -> Schedule:
-    """Return a schedule that 0.11.0 can read and edit: it skips, and gives jobs five attempts."""
-    replace = msgspec.structs.replace
-    return replace(
-        schedule,
-        overlap=Overlap.SKIP if schedule.overlap is Overlap.MERGE else schedule.overlap,
-        job=replace(schedule.job, backoff=without_patience(schedule.job.backoff)),
-        pipeline=schedule.pipeline and without_patient_jobs(schedule.pipeline),
-    )
-
-
 def _resolve_field_names(name: str, given_settings: dict[str, Any]) -> dict[str, Any]:
     """Return the settings with aliases resolved; raise Misuse for an unknown field."""
     settings = Aliases(Schedule.__struct_fields__).resolve(given_settings)
@@ -348,7 +337,7 @@ class ScheduleState(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         skipped_in_a_row: number of scheduled times skipped since the last one that ran.
         last_skipped_unix_ms: the last scheduled time that was skipped; 0 for none.
         backfilled: how many of the `firings` were for backfills or recomputations.
-        is_backfilling, interval_starts: like `buffered_unix_ms`, only copies; see `stored_form`.
+        is_backfilling, interval_starts: like `buffered_unix_ms`, only copies; see `older_states`.
         owed: the intervals that are waiting for their runs, oldest first.
         holder: the interval of the last run that took the unique key, if later runs wait for it
             under every policy. Such a run was requested for the past, or delayed by one that was.
@@ -562,7 +551,14 @@ def decode[
     T: (Schedule, Edit, ScheduleState, Interval, Backfill, Deadline, MissedDeadline, RunOutcome)
 ](value: bytes, kind: type[T]) -> T | None:
     """Deserialize a stored value as the type `kind`; None if it is not of this type."""
-    return decode_as(value, kind)
+    record = decode_as(value, kind)
+    if (
+        isinstance(record, Edit)
+        and not record.rolls_back
+        and (action := find_old_rollback(record.why))
+    ):
+        return msgspec.structs.replace(record, rolls_back=action)
+    return record
 
 
 def _type_notes_of(schedule: Schedule) -> list[dict[str, object]]:

@@ -16,5 +16,6 @@ Objects in journals:
   classes          stores and restores the state of an object, without running its code
   qualified_names  names a class or a function, and finds it again
   former_classes   the earlier names of coord's own classes
+  older_shapes     the shapes in the journals of an earlier release
   http_values      the httpx and Requests objects in a step's exception
 """

@@ -24,7 +24,7 @@ from coord.workers import App, Overlap, roles
 from coord.workers.builds.reports import read_builds
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.edits.kind import ScheduleKind
-from coord.workers.schedules.schedule import with_older_defaults
+from coord.workers.schedules.older_defaults import with_older_defaults
 from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.waiting import TIMEOUT_S, until, until_async
 

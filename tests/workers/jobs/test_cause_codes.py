@@ -8,9 +8,10 @@ import pytest
 
 from coord.workers import App, Context, Job, Kit, NoRetry, State, Unique
 from coord.workers.jobs.fields import cause_codes
-from coord.workers.jobs.fields.cause_codes import OTHER, code_of, code_of_old_text
+from coord.workers.jobs.fields.cause_codes import OTHER, code_of
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL, level_of
 from coord.workers.jobs.job import Attempt, decode_outcome, encode_outcome
+from coord.workers.older.codes import code_of_old_text
 from coord.workers.worker_registry import CurrentJob
 
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden/cause-codes-4.json").read_text())

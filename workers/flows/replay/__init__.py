@@ -16,7 +16,7 @@ Each call is a generator that yields effects and is sent their results. It does 
     calls          the identity of a call
     matching       which record a call gets
     divergence     the rule that a replay follows its journal, and the exceptions to it
-    legacy         support for records written by earlier versions
+    older_records  support for records written by earlier versions
     failures       what an exception of the body means
     handlers       whether the body catches an error
     effects        the I/O requests that these modules yield to Flow or AsyncFlow

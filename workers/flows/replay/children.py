@@ -54,7 +54,7 @@ from coord.workers.flows.messages import (
 )
 from coord.workers.flows.plain_values import BadValue, decode_value, encode_value
 from coord.workers.flows.records import ENDINGS, SUSPENDED, Kind, Record, Status, short_name
-from coord.workers.flows.replay import legacy
+from coord.workers.flows.replay import older_records
 from coord.workers.flows.replay.arguments import WITHOUT_NOTES
 from coord.workers.flows.replay.calls import ENQUEUE_LABEL, Call, TaskCalls
 from coord.workers.flows.replay.effects import FLUSH, Effects, Race, Wait
@@ -256,7 +256,9 @@ class Children:
         if has_notes or not is_plain_value(typed_calls, with_tuples=True):
             # Validation may give another object at each replay, but the plain form stays the same.
             call.hint = run.keyed(digest_of(plain_calls))
-        call.former_digests = partial(legacy.enqueue_digests, stored_calls, plain_calls, run.keyed)
+        call.former_digests = partial(
+            older_records.enqueue_digests, stored_calls, plain_calls, run.keyed
+        )
         return run.match(task_calls, call)
 
     def _normalize_arguments(self, name: str, args: Mapping[str, object]) -> dict[str, object]:

@@ -24,7 +24,7 @@ from coord.workers.flows.records import (
     Status,
     is_inserted,
 )
-from coord.workers.flows.replay import legacy
+from coord.workers.flows.replay import older_records
 from coord.workers.flows.replay.calls import ENQUEUE_LABEL, PATCH_LABEL, Call, TaskCalls
 from coord.workers.flows.replay.matching import (
     TIMED,
@@ -138,7 +138,7 @@ class Rule:
         legacy_records = {
             name: entry.record for name, entry in matcher.due.items() if entry.record.is_legacy
         }
-        self._last_legacy_name = legacy.last_call(legacy_records)
+        self._last_legacy_name = older_records.last_call(legacy_records)
 
     def match(self, task_calls: TaskCalls, call: Call) -> None:
         """Give a call the name of its record, or a new one."""
@@ -255,7 +255,9 @@ class Rule:
             return entry
         # Case 3: a person has decided.
         decision = self._use_decision(resolution_name(call.label, call.line, entry.label))
-        has_legacy_decision = record.is_legacy and legacy.was_declared_same(self.decisions, call)
+        has_legacy_decision = record.is_legacy and older_records.was_declared_same(
+            self.decisions, call
+        )
         if decision and decision.note == "new":
             self._excuse([entry.name])
         elif decision or has_legacy_decision:
@@ -332,7 +334,7 @@ class Rule:
         """Tell whether a person has made a choice about a call."""
         decision = self.decisions.get(resolution_name(call.label, call.line, about))
         if decision is None:
-            return choice == "same" and legacy.was_declared_same(self.decisions, call)
+            return choice == "same" and older_records.was_declared_same(self.decisions, call)
         return decision.note == choice
 
     @property

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from coord.workers.flows.identity import differing_arguments
 from coord.workers.flows.journal import Journal
 from coord.workers.flows.records import DETACHED, RETIRED, Kind, Record, Status
-from coord.workers.flows.replay import legacy
+from coord.workers.flows.replay import older_records
 from coord.workers.flows.replay.calls import Call, Identity, TaskCalls
 from coord.workers.values.qualified_names import find_loaded
 
@@ -288,7 +288,7 @@ def has_arguments(record: Record, call: Call) -> bool:
         difference_ms = int.from_bytes(record.hint[-8:]) - int.from_bytes(call.hint)
         return abs(difference_ms) <= _TIMEOUT_TOLERANCE_MS
     if record.is_legacy:
-        return legacy.has_arguments(record, call)
+        return older_records.has_arguments(record, call)
     if record.digest == call.digest or record.digest == call.unkeyed_digest:
         return True
     if call.kind is Kind.ENQUEUE and call.hint and record.hint == call.hint:

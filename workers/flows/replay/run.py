@@ -68,8 +68,8 @@ from coord.workers.flows.replay.handlers import (
     running_places,
     specific_classes,
 )
-from coord.workers.flows.replay.legacy import Draws
 from coord.workers.flows.replay.matching import Matcher, is_same
+from coord.workers.flows.replay.older_records import Draws
 from coord.workers.flows.replay.run_state import Cancellation, OpenCalls, Outcome, Trail, Work
 from coord.workers.flows.source import (
     callers,
@@ -662,7 +662,7 @@ class Run:
             value = decode()
         except UNREADABLE_VALUE as error:
             code = note_codes.UNREADABLE_RESULT
-            problem = f"{note_codes.OLD_PREFIXES[code]} at {call.line}"
+            problem = f"{note_codes.NOTES[code]} at {call.line}"
             note = (
                 f"{problem}: {self.values.reason(error)}. See {short_name(call.name)}. Start a "
                 "worker of the earlier release, or use `coord job answer` or `coord job redo`"

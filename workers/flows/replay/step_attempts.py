@@ -393,7 +393,7 @@ class StepAttempts:
             shape = b""
             if call.kind is Kind.STEP:  # nothing reads the result of an undo
                 code = note_codes.UNSTORED_RESULT
-                note = f"{note_codes.OLD_PREFIXES[code]}: {run.values.reason(error)}"
+                note = f"{note_codes.NOTES[code]}: {run.values.reason(error)}"
                 record = record.with_note(note, code)
         if len(value) + len(shape) > LARGE_VALUE_BYTES:
             record = replace(record, arguments=b"", error="", log="")

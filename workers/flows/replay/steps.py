@@ -26,7 +26,7 @@ from coord.workers.flows.records import (
     Status,
     short_name,
 )
-from coord.workers.flows.replay import legacy
+from coord.workers.flows.replay import older_records
 from coord.workers.flows.replay.calls import Call, TaskCalls
 from coord.workers.flows.replay.effects import Effects
 from coord.workers.flows.replay.run import Run
@@ -61,7 +61,7 @@ class StepCalls:
             call.function = step.qualified_name
         call.strict = step.options.strict
         call.defaults = partial(self._hash_defaults, step)
-        call.former_digests = partial(legacy.step_digests, step, run.keyed)
+        call.former_digests = partial(older_records.step_digests, step, run.keyed)
         values, objects = step.held(run.body)
         run.give(call, step.arguments | values, is_exact=kind is Kind.UNDO)
         # A hash that took a shortcut may only find a finished record. Otherwise it would be stored,

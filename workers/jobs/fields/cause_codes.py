@@ -1,12 +1,13 @@
 """The stored codes that say why an attempt or a job ended, or what a running job waits for.
 
 A cause is a message for people, and can be a user's own text. Code that needs to know what happened
-calls `code_of`. Releases before 0.8.0 stored no code, so this module is the one place that
-recognises their messages. Do not change `_OLD_PREFIXES` when a message changes.
+calls `code_of`.
 """
 
 import re
 from typing import Protocol
+
+from coord.workers.older.codes import code_of_old_text
 
 WORKER_LOST = "worker_lost"
 WORKER_LOST_UNCOUNTED = "worker_lost_uncounted"  # another job may have killed the worker
@@ -36,17 +37,6 @@ _ESCAPE = "(reason) "
 _ANY_TAG = "|".join(map(re.escape, _REQUEST_TAGS.values()))
 _TAGGED = re.compile(f"(?:{re.escape(_ESCAPE)})*(?:{_ANY_TAG})")
 
-_OLD_PREFIXES = {  # the first match wins
-    WORKER_LOST_UNCOUNTED: "its worker was lost with other jobs in it; not counted",
-    WORKER_LOST: "its worker was lost",
-    CRASH_UNCOUNTED: "its process crashed with other jobs in it; not counted",
-    BAD_ARGUMENTS: "bad arguments: ",
-    UNKNOWN_FUNCTION: "no job function named",
-    REPLACED: "replaced by another ",
-    WAITING_FOR_JOB: "waits for job ",
-    **_REQUEST_TAGS,
-}
-
 
 class HasCause(Protocol):
     """An attempt, or the outcome of a job."""
@@ -63,17 +53,6 @@ class HasCause(Protocol):
 def code_of(record: HasCause) -> str:
     """Return the code of an attempt or outcome that any release has stored."""
     return record.cause_code or code_of_old_text(record.cause)
-
-
-def code_of_old_text(text: str) -> str:
-    """Return the code of a message that was stored without one."""
-    return next((code for code, prefix in _OLD_PREFIXES.items() if text.startswith(prefix)), OTHER)
-
-
-def action_of_old_rollback(reason: str) -> str:
-    """Return the failed bulk action that a schedule edit without `rolls_back` reverted, or ""."""
-    match = re.fullmatch(r"action (\S+) has failed", reason)
-    return match[1] if match else ""
 
 
 def code_to_store(text: str, code: str = OTHER) -> str:

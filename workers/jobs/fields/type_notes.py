@@ -1,8 +1,7 @@
 """The stored form of a type note: the classes and unset fields that a value's plain form loses.
 
 A note is stored next to its value, and has the checksum of that value. `functions.note_writer`
-creates notes, and `functions.note_reader` applies them. Version 0.11.0 ignores the fields of a node
-after `unset`, and validates the value.
+creates notes, and `functions.note_reader` applies them.
 """
 
 import base64

@@ -14,7 +14,7 @@ depend on the job's result, so it also works with `result_ttl=0`. Q is the queue
 was enqueued, and NUMBER is its id without the queue and priority. Moving a job changes neither.
 
 Without `latest_wins`, each job adds to its partition, so no newer job makes up for a failed one.
-Its mark says so. Marks sort first, which keeps 0.11.0 from taking one for the newest record.
+Its mark says so. Marks sort first, so the last key is the newest record.
 
 With `latest_wins`, after a correction is enqueued, the older job:
 

@@ -4,7 +4,7 @@ enqueue, debounce, spawns  create jobs, or join one that waits
 fan_outs                   stores and enqueues spawned jobs that are too many for one transaction
 bulk_enqueue               creates many jobs in few transactions
 collisions                 whether a call really duplicates the job that holds its unique key
-legacy_keys                finds jobs whose unique key an earlier release made differently
+older_keys                 finds jobs whose unique key an earlier release made differently
 ownership                  joins a child job, and cancels it when its last owner gives it up
 old_children               keeps child jobs of an earlier run from overwriting newer results
 receipts                   idempotency keys, which make a request safe to repeat

@@ -41,7 +41,7 @@ from coord.workers.jobs.operations.enqueue import (
     record_dropped,
 )
 from coord.workers.jobs.operations.filling import CallMarks
-from coord.workers.jobs.operations.legacy_keys import with_held_legacy_keys
+from coord.workers.jobs.operations.older_keys import with_held_legacy_keys
 from coord.workers.jobs.queries.lookup import range_replies
 
 CHUNK_BYTES = 1_000_000  # per transaction; REQUEST_BYTES_MAX leaves room for the rest

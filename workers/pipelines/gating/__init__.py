@@ -10,5 +10,5 @@ approve              checks and stores an approval or a rejection
 outdated             finds the runs whose input has changed since they used it
 gate_history         tells when a gate was added, for the runs from before it
 earlier_runs         compares the latest run of a time with those that it has replaced
-legacy_counts        frozen: guesses the run of a job that has no partition
+older_counts         frozen: guesses the run of a job that has no partition
 """

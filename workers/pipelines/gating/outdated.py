@@ -44,7 +44,7 @@ from coord.workers.jobs.run_info import RunInfo, RunOutcome
 from coord.workers.pipelines.data_flow import find_consumers
 from coord.workers.pipelines.gating.earlier_runs import describe_overwrite, find_last_success
 from coord.workers.pipelines.gating.gate_history import GateHistory
-from coord.workers.pipelines.gating.legacy_counts import has_further_success
+from coord.workers.pipelines.gating.older_counts import has_further_success
 from coord.workers.pipelines.gating.run_gates import gate_digest, signal_prefixes
 from coord.workers.pipelines.keys import PipelinePlaces, start_revision
 from coord.workers.pipelines.lookup import read_pipeline

@@ -53,7 +53,7 @@ from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.jobs.operations.filling import build_filling_read
 from coord.workers.jobs.run_info import RunInfo
-from coord.workers.pipelines.gating.legacy_counts import LegacyCounts
+from coord.workers.pipelines.gating.older_counts import LegacyCounts
 from coord.workers.pipelines.gating.stage_observation import StageObservation
 from coord.workers.pipelines.run import Run, StageState
 from coord.workers.pipelines.spec import Pipeline, Stage
@@ -180,7 +180,7 @@ class RunGates:
     """Reads the gates of stages.
 
     Only the steward's instance also writes marks, which record how many jobs a stage has counted;
-    see `legacy_counts`. An `Opening` records that a stage stopped waiting for a scheduled time.
+    see `older_counts`. An `Opening` records that a stage stopped waiting for a scheduled time.
     """
 
     def __init__(self, client: KeyStore, places: Places, *, is_steward: bool) -> None:

@@ -19,7 +19,7 @@ class StageObservation(Observation):
         opening: the transaction to commit when the stage opens.
         skipping: the transaction to commit when the run continues without the stage.
         closing: the transaction to commit when its wait ends in any other way.
-        counted: the conditions that count since the last opening; see `legacy_counts`.
+        counted: the conditions that count since the last opening; see `older_counts`.
         partitioned: the conditions that were evaluated on the run's partitions.
         tallies: those partitions, by queue.
         was_accepted: whether the stage has opened for the same scheduled time before.

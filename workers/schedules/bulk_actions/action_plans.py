@@ -33,6 +33,7 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NothingToUndo, ScheduleChanged
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.older.edits import source_of
 from coord.workers.reconcile.merge import merge
 from coord.workers.schedules.bulk_actions.action_records import ScheduleAction, find_action
 from coord.workers.schedules.checks import as_meant, check_schedule
@@ -44,7 +45,6 @@ from coord.workers.schedules.edits.history import (
     pauses_in_force,
     read_history,
     resolve_undo,
-    source_of,
 )
 from coord.workers.schedules.edits.kind import ScheduleKind
 from coord.workers.schedules.edits.occurrence_edits import OccurrenceEditor

@@ -4,6 +4,7 @@ edits, history      the transaction of an edit; versions and their undo
 editable            the schedules to which a role is limited
 removed             lists removed schedules
 retries             whether a dead job may still be retried
+older_occurrences   the occurrence records that edits of earlier releases lack
 occurrence_status   whether an occurrence still needs a run
 occurrence_edits    skips, moves and restores single occurrences
 send_once           whether a new time runs an occurrence again by default

@@ -14,7 +14,7 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
 from coord.workers.errors import NothingToUndo
-from coord.workers.jobs.fields.cause_codes import action_of_old_rollback
+from coord.workers.older.edits import is_old_pause_declared
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.stops import has_same_settings, pause_end, with_stops_of
 from coord.workers.schedules.schedule import Edit, Schedule, decode
@@ -31,7 +31,7 @@ class Version:
     @property
     def rolled_back_action(self) -> str:
         """The ID of the failed bulk action that this edit reverted; "" for other edits."""
-        return self.edit.rolls_back or action_of_old_rollback(self.edit.why)
+        return self.edit.rolls_back
 
 
 @frozen
@@ -42,15 +42,10 @@ class Pause(Version):
 
     @property
     def is_declared(self) -> bool:
-        """Whether a declaration made the pause. Before 0.8.0, any single "set" counts as one."""
+        """Whether a declaration made the pause."""
         if self.edit.is_declared is None:
-            return self.edit.what == "set" and not self.edit.action
+            return is_old_pause_declared(self.edit.what, self.edit.action)
         return self.edit.is_declared
-
-
-def source_of(edit: Edit) -> str | None:
-    """Return the sheet whose import made an edit, or None. Sheets had no names in 0.8.0."""
-    return "" if edit.source is None and edit.is_import else edit.source
 
 
 async def read_history(client: KeyStore, places: SchedulePlaces, name: str) -> tuple[Version, ...]:

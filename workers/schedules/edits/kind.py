@@ -28,6 +28,7 @@ from coord.workers.schedules.edits.edits import (
 from coord.workers.schedules.edits.history import pauses_in_force, read_history
 from coord.workers.schedules.edits.input_checks import check_own_input
 from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args, without_declared_retry
+from coord.workers.schedules.older_defaults import with_older_defaults
 from coord.workers.schedules.pauses.stops import with_pause
 from coord.workers.schedules.schedule import (
     FOR_GOOD,
@@ -35,7 +36,6 @@ from coord.workers.schedules.schedule import (
     Schedule,
     decode,
     encode,
-    with_older_defaults,
 )
 from coord.workers.schedules.settings import MAPPINGS, WHEN, settings_of, with_settings
 

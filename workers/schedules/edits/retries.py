@@ -6,11 +6,7 @@ pipeline stages. Repairing a pipeline only gives a warning, so that a user can p
 while repairing one of its runs.
 """
 
-from collections.abc import Sequence
-from itertools import pairwise
-
 from attrs import evolve
-from msgspec.structs import replace
 
 from coord.client import ops
 from coord.protocol.requests import Compare
@@ -21,19 +17,16 @@ from coord.workers.jobs.queries.restarts import why_replaced
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.run_info import run_of
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.edits.history import Version, read_history
+from coord.workers.schedules.edits.history import read_history
 from coord.workers.schedules.edits.occurrence_status import is_in_backfill
+from coord.workers.schedules.edits.older_occurrences import edits_with_occurrences
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.ledger import Ledger
-from coord.workers.schedules.occurrences.rescheduling import changes_times, reschedule
-from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.stops import is_paused
-from coord.workers.schedules.schedule import Edit, ScheduleState
 from coord.workers.schedules.scheduler.firing import no_new_backfill, read_schedule
 from coord.workers.schedules.scheduler.rerun_decision import Facts, Rerun, RerunDecision, decide
 from coord.workers.timetable.intervals import (
     NO_PIPELINE,
-    Fired,
     decode_fired,
     read_fired,
 )
@@ -91,7 +84,7 @@ async def find_retry_objection(
     own_run = decode_fired(places.fired_runs(name), fired) if fired else None
     replaced_due = own_run.firing.stands_for_unix_ms if own_run else 0
     due = replaced_due or run.due_unix_ms
-    current_due = Ledger(_edits_with_occurrences(history, own_run)).of_run(due).due_unix_ms
+    current_due = Ledger(edits_with_occurrences(history, own_run)).of_run(due).due_unix_ms
     later_runs = await read_fired(job_space.client, job_space.places, name, run.number)
     reruns = [other for other in later_runs if other.firing.occurrence_unix_ms == due]
     facts = Facts(
@@ -126,18 +119,3 @@ async def find_retry_objection(
             return f"a backfill of {name} will run its occurrence", []
         guards.append(no_new_backfill(places, snapshot))
     return "", guards
-
-
-def _edits_with_occurrences(history: Sequence[Version], run: Fired | None) -> list[Edit]:
-    """Return a history's edits, adding the occurrence records that 0.7.0 omitted after `run`."""
-    edits = [version.edit for version in history[:1]]
-    for before, edit in pairwise(version.edit for version in history):
-        old = before.schedule
-        new = edit.schedule
-        records = edit.occurrences
-        is_unrecorded = run and not records and edit.at_unix_ms >= run.firing.fired_unix_ms
-        if run and is_unrecorded and old and new and changes_times(old.rule, new.rule):
-            series = Series(old, ScheduleState(edit.at_unix_ms), edits, [run], edit.at_unix_ms)
-            records = reschedule(series, new, next_period=False).records
-        edits.append(replace(edit, occurrences=records))
-    return edits

@@ -6,6 +6,7 @@ chore, firing                    the steward's loop, and the transaction for eac
 cache                            the steward's copy of all schedules
 incomplete_actions               keeps the edits of a killed import from taking effect
 stored_form                      the state of a schedule as it is stored and shown
+older_states                     the fields of that state that earlier releases used
 runs, intervals                  the history of runs, and the record of each interval
 rerun_decision                   decides whether a scheduled time may run again (no I/O)
 repairs, outdated                prepares such a run; marks the runs that are outdated

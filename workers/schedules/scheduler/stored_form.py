@@ -1,43 +1,14 @@
-"""Converts the state and the backfill of a schedule to and from their stored form.
+"""Converts the state and the backfill of a schedule to and from their stored form."""
 
-Decisions use only `Interval` records. Data written by 0.4.0 has none, so they are derived from the
-older fields. Those fields are still written and shown.
-"""
-
-import msgspec
-from msgspec.structs import replace
-
-from coord.workers.jobs.fields.unknown_fields import decode_as
-from coord.workers.schedules.schedule import Backfill, Owed, Rule, ScheduleState, decode, encode
-from coord.workers.schedules.scheduler.pending_intervals import first_owed
-from coord.workers.timetable.intervals import Cause, Interval
-from coord.workers.timetable.times import interval_start
-
-
-class _Wrapped(msgspec.Struct, frozen=True):
-    """A backfill that older programs cannot read, so that they neither run nor rewrite a part.
-
-    Attributes:
-        repairs: as 0.5.0 stores one that repairs runs.
-        newer: one that runs a single stage, or continues a run without steps.
-    """
-
-    repairs: Backfill | None = None
-    newer: Backfill | None = None
-
-
-def with_old_fields(state: ScheduleState) -> ScheduleState:
-    """Return the state with the older fields filled in from its interval records."""
-    has_old_fields = state.buffered_unix_ms or state.is_backfilling or state.interval_starts
-    if not (state.owed or state.holder or state.coming or has_old_fields):
-        return state  # the common case, which keeps long listings fast
-    intervals = (*(span.first for span in state.owed[:1]), *filter(None, [state.coming]))
-    return replace(
-        state,
-        buffered_unix_ms=first_owed(state),
-        is_backfilling=state.is_last_run_for_the_past,
-        interval_starts=tuple(_starts_by_due(intervals).items()),
-    )
+from coord.workers.schedules.schedule import Backfill, Rule, ScheduleState, decode, encode
+from coord.workers.schedules.scheduler.older_states import (
+    unwrap_backfill,
+    with_intervals,
+    with_old_fields,
+    with_old_starts,
+    without_old_fields,
+    wrap_backfill,
+)
 
 
 def encode_state(state: ScheduleState) -> bytes:
@@ -49,18 +20,7 @@ def decode_state(value: bytes, rule: Rule | None) -> ScheduleState | None:
     """Deserialize a state, converting the older fields with `rule`; None if invalid."""
     if (stored := decode(value, ScheduleState)) is None:
         return None
-    if not (stored.buffered_unix_ms or stored.is_backfilling or stored.interval_starts):
-        return stored
-    state = replace(stored, buffered_unix_ms=0, is_backfilling=False, interval_starts=())
-    if state.owed or state.holder or state.coming:
-        return state
-    starts = dict(stored.interval_starts)
-    if due := stored.buffered_unix_ms:
-        previous = starts.get(due) or (interval_start(rule, due) if rule else None)
-        state = replace(state, owed=(Owed(Interval(due, Cause.BUFFERED, 0, previous), due),))
-    if (due := max(starts, default=0)) > state.settled_unix_ms:
-        state = replace(state, coming=Interval(due, Cause.DUE, 0, starts[due]))
-    return replace(state, holder=Interval(0, Cause.BACKFILL)) if stored.is_backfilling else state
+    return without_old_fields(stored, rule)
 
 
 def encode_backfill(backfill: Backfill) -> bytes:
@@ -69,26 +29,11 @@ def encode_backfill(backfill: Backfill) -> bytes:
     Raises:
         Misuse: it is too large.
     """
-    value = encode(replace(backfill, interval_starts=_starts_by_due(backfill.intervals)))
-    is_wrapped = any(interval.stage or interval.without_steps for interval in backfill.intervals)
-    return b'{"newer":%b}' % value if is_wrapped else value
+    return wrap_backfill(backfill, encode(with_old_starts(backfill)))
 
 
 def decode_backfill(value: bytes) -> Backfill | None:
     """Deserialize a backfill in any of its stored forms; None if the value is invalid."""
     if (stored := decode(value, Backfill)) is None:
-        wrapped = decode_as(value, _Wrapped) or _Wrapped()
-        return wrapped.newer or wrapped.repairs
-    if stored.intervals:
-        return stored
-    starts = stored.interval_starts.items()
-    records = (Interval(due, Cause.BACKFILL, 0, start) for due, start in starts)
-    return replace(stored, intervals=tuple(records))
-
-
-def _starts_by_due(records: tuple[Interval, ...]) -> dict[int, int]:
-    return {
-        interval.due_unix_ms: interval.previous_unix_ms
-        for interval in records
-        if interval.previous_unix_ms
-    }
+        return unwrap_backfill(value)
+    return with_intervals(stored)

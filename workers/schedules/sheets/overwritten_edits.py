@@ -18,9 +18,10 @@ from contextlib import suppress
 from attrs import Factory, define, evolve, frozen
 
 from coord.errors import Misuse
+from coord.workers.older.edits import source_of
 from coord.workers.reconcile.merge import ABSENT, Fields, changed_fields, same, with_whole_groups
 from coord.workers.schedules.bulk_actions.action_plans import describe_edit
-from coord.workers.schedules.edits.history import Version, source_of
+from coord.workers.schedules.edits.history import Version
 from coord.workers.schedules.edits.kind import ScheduleKind
 from coord.workers.schedules.schedule import Edit, Schedule
 from coord.workers.schedules.sheets.imported_rows import MergedRow, labels, with_fields

@@ -29,8 +29,8 @@ from operator import itemgetter
 from attrs import frozen
 
 from coord.recipes.parts.paging import Pages
+from coord.workers.older.edits import source_of
 from coord.workers.schedules.edits.edits import EditContext
-from coord.workers.schedules.edits.history import source_of
 from coord.workers.schedules.message import text_of
 from coord.workers.schedules.pauses.gaps import describe_upcoming_gaps
 from coord.workers.schedules.schedule import Edit, Schedule, SheetLayout, decode

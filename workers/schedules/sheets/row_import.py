@@ -12,11 +12,12 @@ from attrs import Factory, evolve, frozen
 from msgspec.structs import replace
 
 from coord.errors import Misuse
+from coord.workers.older.edits import source_of
 from coord.workers.reconcile.merge import changed_fields
 from coord.workers.schedules.bulk_actions.action_plans import describe_edit
 from coord.workers.schedules.bulk_actions.action_records import find_action
 from coord.workers.schedules.checks import check_schedule
-from coord.workers.schedules.edits.history import Version, read_history, source_of
+from coord.workers.schedules.edits.history import Version, read_history
 from coord.workers.schedules.edits.kind import ScheduleKind
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.sheets.csv_file import cell_text

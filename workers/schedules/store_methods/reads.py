@@ -49,9 +49,10 @@ from coord.workers.schedules.schedule import (
     ScheduleState,
 )
 from coord.workers.schedules.scheduler.firing import read_schedule
+from coord.workers.schedules.scheduler.older_states import with_old_fields
 from coord.workers.schedules.scheduler.plan import wake_unix_ms
 from coord.workers.schedules.scheduler.runs import RunRecord
-from coord.workers.schedules.scheduler.stored_form import decode_state, with_old_fields
+from coord.workers.schedules.scheduler.stored_form import decode_state
 from coord.workers.timetable.times import dues
 
 LISTED_IN_A_TURN = 200

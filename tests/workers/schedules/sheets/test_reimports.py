@@ -90,7 +90,9 @@ def test_an_import_that_was_rolled_back_is_no_base(store):
         store.apply_plan(store.plan_import(sheet.encode()), by="bob", progress=fail)
     imported, rollback = store.history("a")[-2:]
     assert rollback.edit.rolls_back == imported.edit.action
-    of_older_release = Version(3, 3, Edit("undo", None, why=rollback.edit.why))
+    of_older_release = Version(
+        3, 3, decode(encode(Edit("undo", None, why=rollback.edit.why)), Edit)
+    )
     assert of_older_release.rolled_back_action == imported.edit.action
     load(store, sheet)
     assert texts(store) == {"a": "new a", "b": "new b", "c": "new c"}
