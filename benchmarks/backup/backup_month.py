@@ -37,7 +37,7 @@ from coord.backup.follower import (  # type: ignore[attr-defined]
     last_link,
 )
 from coord.protocol.codec import client_frames, decode_batch, encode_batch
-from coord.protocol.frames import WriteFrame
+from coord.protocol.frames import Budget, WriteFrame
 from coord.protocol.requests import LogReply, Put
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.state_machine import Store
@@ -65,7 +65,7 @@ class History:
         def payload(index: int) -> bytes:
             put = Put(b"key/%03d" % (index % 1000), b"%0100d" % index)
             frame = client_frames.encode(WriteFrame(INTERNAL_WRITER, 0, 1, (put,)))
-            return encode_batch(0, (frame,), None, self.unix_ms(index))
+            return encode_batch(0, (frame,), Budget(), self.unix_ms(index))
 
         return tuple(map(payload, range(first, last + 1)))
 

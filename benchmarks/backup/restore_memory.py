@@ -22,7 +22,7 @@ from coord.backup.archive import Archive
 from coord.backup.catalog import PART_BYTES, Kind, ObjectName
 from coord.backup.entries import Entries
 from coord.protocol.codec import client_frames, encode_batch
-from coord.protocol.frames import WriteFrame
+from coord.protocol.frames import Budget, WriteFrame
 from coord.protocol.limits import MIB
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put
@@ -63,7 +63,7 @@ def write_backup(archive: Archive, size_bytes: int) -> None:
     archive.write(attrs.evolve(name, size_bytes=offset + len(part)), Entries(1))
     for index, group in enumerate(groups(b"new/", size_bytes // 4), 2):
         frame = WriteFrame(INTERNAL_WRITER, 0, 1, tuple(Put(*each) for each in group))
-        payload = encode_batch(0, (client_frames.encode(frame),))
+        payload = encode_batch(0, (client_frames.encode(frame),), Budget())
         revision = name.revision + (index - 1) * _KEYS
         log = ObjectName(1, 1, index, index, index, revision, len(payload), Kind.LOG)
         archive.write(log, Entries(1, (payload,)))

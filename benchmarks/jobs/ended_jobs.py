@@ -33,6 +33,7 @@ from coord.errors import CoordError
 from coord.node.data_folder.offline import read_offline
 from coord.node.data_folder.restore import restore_member
 from coord.protocol.model import KeyValue
+from coord.protocol.parts import chunk_bytes
 from coord.protocol.requests import Compact, Put, Range, RangeReply
 from coord.store.mvcc.packer import PackingSettings
 from coord.store.spans import prefix_end
@@ -74,8 +75,8 @@ def steps(name: str, step: Callable[[], object]) -> None:
 def store_alone(store: Store) -> None:
     """Measure the work that a member does between requests, by CPU time."""
     click.echo("CPU time of the store alone")
-    chunks, feed = store.snapshot(MIB, is_packed=True), Feed(store)
-    steps("a snapshot", lambda: next(chunks, None))
+    chunks, feed = store.incremental_snapshot((), 1, MIB).chunks(), Feed(store)
+    steps("a snapshot", lambda: next(chunks, None) is not None)
     more = PackingSettings(unpacked_keys=150_000)
     steps("packing 50,000 keys", lambda: store.pack(more, store.revision, 0))
     steps(
@@ -190,7 +191,7 @@ def describe(fleet: NodeFleet, client: coord.Client, name: str) -> None:
 
 def found(fleet: NodeFleet, folder: Path, store: Store) -> None:
     """Create the folders of three members with this store."""
-    chunks = list(store.snapshot(MIB, is_packed=True))
+    chunks = list(store.snapshot(MIB))
     peers = {name: fleet.peer(name) for name in NAMES}
     for name in NAMES:
         config = NodeConfig(
@@ -240,7 +241,7 @@ def random_keys(count: int) -> None:
         while store.tidy(10**6) or store.pack(packing, store.revision, 0):
             pass
     used = (resident_bytes(os.getpid()) - before) / store.key_count
-    saved = sum(map(len, store.snapshot(is_packed=True))) / store.key_count
+    saved = sum(map(chunk_bytes, store.incremental_snapshot((), 1).chunks())) / store.key_count
     click.echo(f"{store.key_count:,} keys: {used:.0f} bytes each in memory, {saved:.0f} on disk")
 
 

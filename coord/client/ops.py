@@ -410,7 +410,7 @@ def missing(key: Text, *, prefix: bool = False) -> Compare:
 
 
 def count(prefix: Text, relation: Relation, number: int) -> Compare:
-    """Compare the number of keys that begin with `prefix`; all members need version 0.5.0."""
+    """Compare the number of keys that begin with `prefix`."""
     compare = _compare(prefix, CompareTarget.COUNT, relation, number)
     return msgspec.structs.replace(compare, range_end=prefix_end(compare.key))
 

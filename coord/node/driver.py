@@ -38,7 +38,7 @@ from coord.node.log.consensus import Consensus
 from coord.node.membership.directory import Directory
 from coord.node.membership.group import Group
 from coord.node.parts import NodeParts
-from coord.node.peers import Forward, ForwardRejected, peer_frames
+from coord.node.peers import Forward, ForwardRejected, Introduce, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.applier import Applier
@@ -374,6 +374,8 @@ class Node:
                 continue
             if self._replica.is_overrun and type(frame) is Append and frame.entries:
                 continue  # as if it were lost: the leader sends it again
+            if frame.sender in self._group.members.too_old and type(frame) is not Introduce:
+                continue
             if isinstance(frame, RaftMessage):
                 self._consensus.step(Received(frame))
             elif not isinstance(frame, Forward | ForwardRejected):

@@ -11,7 +11,7 @@ import msgspec
 from coord.errors import ErrorCode, ProtocolError
 from coord.protocol.frames import Batch, Budget, ClientFrame, NodeFrame
 
-BATCH_VERSION = 1
+BATCH_VERSION = 1  # without a budget; only read
 BUDGET_VERSION = 2  # with a budget, which an older member must not ignore in silence
 
 _encoder = msgspec.msgpack.Encoder()
@@ -45,21 +45,19 @@ _batches: Codec[Batch] = Codec(Batch)
 
 
 def encode_batch(
-    time_ms: int, frames: tuple[bytes, ...], budget: Budget | None = None, unix_ms: int = 0
+    time_ms: int, frames: tuple[bytes, ...], budget: Budget, unix_ms: int = 0
 ) -> bytes:
     """Build a log payload from write frames in their encoded form, without re-encoding them.
 
     Args:
         time_ms: cluster time of the entry, milliseconds.
         frames: each the bytes of one WriteFrame, already decoded once and found valid.
-        budget: that of the entry, if all members know budgets.
+        budget: what its operations may cost.
         unix_ms: the leader's wall clock, if it has one.
     """
     raw = tuple(map(msgspec.Raw, frames))
-    version = bytes((BATCH_VERSION if budget is None else BUDGET_VERSION,))
-    if unix_ms:
-        return version + _encoder.encode((time_ms, raw, budget, unix_ms))
-    return version + _encoder.encode((time_ms, raw) if budget is None else (time_ms, raw, budget))
+    fields = (time_ms, raw, budget, unix_ms) if unix_ms else (time_ms, raw, budget)
+    return bytes((BUDGET_VERSION,)) + _encoder.encode(fields)
 
 
 def decode_batch(payload: bytes) -> Batch:

@@ -1,6 +1,6 @@
 """Expands a `ForEach` into the equivalent ordinary transaction.
 
-Permission and memory checks use this expansion, and logs of an older format store it.
+Permission and memory checks use this expansion.
 """
 
 from collections.abc import Iterable, Iterator

@@ -50,10 +50,8 @@ class UsedFiles:
     """The ids of all part files that a snapshot needs, new and old."""
 
     files: tuple[int, ...]
-    is_lean: bool = False
-    """Whether the snapshot has format 4, which the header of its file must tell."""
     has_large_values: bool = False
-    """Whether it has format 5 instead."""
+    """Whether the snapshot has format 5 and not 4, which the header of its file must tell."""
 
 
 SnapshotChunk = bytes | NewParts | UsedFiles

@@ -8,8 +8,8 @@ All numbers little-endian:
     trailer  u32 zero, u32 zero, u64 number of chunks, u64 length of the file,
              32 bytes SHA-256 of all bytes before
 
-The version is 1, or 2 if the content has packed keys. The layout is the same; but a member that
-could not load such content then refuses the file, before it replaces its own data by it.
+The version is the format of the content; see coord.store.snapshots.blocks. A member that could not
+load the content then refuses the file, before it replaces its own data by it.
 In versions 3 to 5, the content refers to part files, and the header has a pair in place of
 SnapshotMeta: that, and the id and size of each file.
 
@@ -55,12 +55,6 @@ PartSizes = tuple[tuple[_Positive, _Positive], ...]
 
 _meta_decoder = msgspec.msgpack.Decoder(SnapshotMeta)
 _parts_decoder = msgspec.msgpack.Decoder(tuple[SnapshotMeta, PartSizes])
-
-
-def version_for(first_chunk: bytes) -> int:
-    """Return the version of a file that begins like this; see coord.store.snapshots.blocks."""
-    is_packed = first_chunk.startswith(MAGIC + bytes((PACKED_VERSION,)))
-    return PACKED_VERSION if is_packed else FORMAT_VERSION
 
 
 def encode_header(

@@ -44,14 +44,12 @@ from coord.wal.part_files import (
 from coord.wal.snapshot import (
     LARGE_VERSION,
     LEAN_VERSION,
-    PARTS_VERSION,
     SYNC_STEP_BYTES,
     PartSizes,
     SnapshotWriter,
     read_chunks,
     read_digest,
     read_head,
-    version_for,
 )
 
 SNAPSHOT_SUFFIX = ".snap"
@@ -329,13 +327,11 @@ class SnapshotSaver:
         if isinstance(chunk, UsedFiles):
             saving.parts = {part_id: usable[part_id] for part_id in used}
             sizes = _sizes(saving.parts)
-            version = LEAN_VERSION if chunk.is_lean else PARTS_VERSION
-            if chunk.has_large_values:
-                version = LARGE_VERSION
+            version = LARGE_VERSION if chunk.has_large_values else LEAN_VERSION
             saving.writer = SnapshotWriter(saving.file, cluster, meta, version, sizes)
             return None
         if saving.writer is None:
-            saving.writer = SnapshotWriter(saving.file, cluster, meta, version_for(chunk))
+            saving.writer = SnapshotWriter(saving.file, cluster, meta)
         saving.writer.add(chunk)
         if not last:
             return None

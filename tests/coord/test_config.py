@@ -57,6 +57,7 @@ def test_listen_address_is_advertised_by_default(tmp_path: Path) -> None:
         ({"tick_ms": 10**21}, "expected 1 to 60000"),
         ({"history_revisions": 10**21}, "history-revisions is 1"),
         ({"election_ticks": 10}, "must be more than twice heartbeat-ticks"),
+        ({"feature_level": 8}, "cannot write the formats below level 9: remove the option"),
         ({"log_level": "loud"}, "expected one of debug, info, warning, error"),
         ({"log_format": "xml"}, "expected one of console, json"),
         ({"snapshot_log_bytes": 1}, "snapshot-log-bytes is 1"),

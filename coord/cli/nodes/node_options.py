@@ -42,7 +42,7 @@ _NUMBERS: tuple[tuple[str, int, str], ...] = (
     (
         "feature-level",
         0,
-        "Keep the log format at this level, so that you can downgrade. 0 uses the newest.",
+        "Keep the formats at this level (9 or more), so that you can downgrade. 0 uses the newest.",
     ),
     (
         "log-bytes-in-memory",

@@ -23,7 +23,6 @@ import attrs
 
 from coord.errors import ProtocolError
 from coord.node.peers import (
-    FEATURE_LEVEL,
     Introduce,
     JoinDecision,
     JoinReply,
@@ -33,6 +32,7 @@ from coord.node.peers import (
 )
 from coord.node.report import Report
 from coord.process.clock import Clock
+from coord.protocol.levels import FEATURE_LEVEL
 from coord.raft.messages import Member
 from coord.store.snapshots.restart import clock_revision
 from coord.transport.base import PeerTransport, TransportError

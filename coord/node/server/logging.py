@@ -19,7 +19,7 @@ _NOISY = frozenset({"frame refused", "stranger refused", "peer message refused"}
 _NOISY_PER_SECOND_MAX = 5
 _WARNINGS = frozenset({
     "troubles", "disk is slow", "space alarm", "snapshot not saved", "snapshot does not fit",
-    "log repaired", "feature level not lowered", "snapshot of the leader does not fit",
+    "log repaired", "member is too old", "snapshot of the leader does not fit",
     "member has ended", "member not reached", "backup spool failed", "backup interrupted",
     "backup has a gap", "backup position not stored", "old objects not deleted",
     "backup is damaged", "backup has a second writer", "backup holds data in memory",

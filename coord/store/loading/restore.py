@@ -290,8 +290,7 @@ class SnapshotLoader:
         space = Keyspace(history, leases, self._latest, packed)
         if has_parts:
             cache = space.archive.cache
-            is_lean = self._reader.magic != PARTS_MAGIC
-            space.archive = Archive(cache, self._segments, history.revision, is_lean=is_lean)
+            space.archive = Archive(cache, self._segments, history.revision)
         self._fill(space)
         _check_ascending([row.writer for row in self._writers], "writers")
         state = State(space, Writers.restored(self._writers))

@@ -242,8 +242,6 @@ class Archive:
     """On disk, without large values."""
     large_bytes: int = attrs.field()
     """Of the large values that the changes refer to."""
-    is_lean: bool = attrs.field(default=False, kw_only=True)
-    """Whether changes may lack their values."""
 
     @size_bytes.default
     def _count_bytes(self) -> int:

@@ -77,10 +77,6 @@ class PackedBlock(Summary, frozen=True, array_like=True, gc=False):
         large = without_rows(self.large, gone)
         return msgspec.structs.replace(self, count=count, gone=gone, large=large)
 
-    def in_memory(self) -> PackedBlock:
-        """Return the block with its bytes."""
-        return msgspec.structs.replace(self, names=bytes_of(self.names), rest=bytes_of(self.rest))
-
     @property
     def body_bytes(self) -> int:
         """The size of its two compressed parts."""

@@ -18,6 +18,8 @@ PageParts for PackedRows, KeyParts for KeyRows, and HistoryParts with one Histor
 Format 4 has the same blocks, and a lean archive (coord.store.mvcc.archive).
 In format 5, large values are parts of their own, to which keys and history refer
 (coord.store.large). A snapshot without such a value has format 4.
+
+Formats 2 and 3 are only read.
 """
 
 from struct import Struct

@@ -11,10 +11,12 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+import msgspec
+
 from coord.errors import Corruption, Misuse, ProtocolError
 from coord.node.peers import peer_frames
 from coord.protocol.codec import Codec, client_frames, decode_batch, encode_batch, node_frames
-from coord.protocol.frames import Hello, HelloReply, WriteFrame
+from coord.protocol.frames import Budget, Hello, HelloReply, WriteFrame
 from coord.protocol.requests import Put
 from coord.raft.messages import Append, Entry, EntryKind, HardState, SnapshotMeta
 from coord.transport import zmtp_wire
@@ -146,7 +148,9 @@ def fuzz_batch(data: bytes) -> None:
     except ProtocolError, Misuse:
         return
     frames = tuple(client_frames.encode(frame) for frame in batch.frames)
-    assert decode_batch(encode_batch(batch.time_ms, frames, batch.budget, batch.unix_ms)) == batch
+    budget = batch.budget or Budget()
+    again = decode_batch(encode_batch(batch.time_ms, frames, budget, batch.unix_ms))
+    assert again == msgspec.structs.replace(batch, budget=budget)
 
 
 def fuzz_zmtp(data: bytes) -> None:
@@ -211,7 +215,10 @@ def seeds(name: str, golden: Path) -> list[bytes]:
         entry = Entry(7, 2, EntryKind.NORMAL, b"payload")
         return [peer_frames.encode(Append(11, 22, 33, 2, 6, 1, 5, (entry,)))]
     if name == "batch":
-        return [encode_batch(5, (client_frames.encode(write),)), encode_batch(0, ())]
+        return [
+            encode_batch(5, (client_frames.encode(write),), Budget()),
+            b"\x01\x92\x00\x90",
+        ]  # the last has version 1
     if name == "zmtp":
         return [ZMTP_HELLO, ZMTP_HELLO + _zmtp_traffic(), zmtp_wire.GREETING, _zmtp_traffic()]
     files = {path.name.split("-")[0]: path for path in sorted((golden / "wal").glob("*.hex"))}

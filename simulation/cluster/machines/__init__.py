@@ -4,5 +4,4 @@ disk, storage, damage       files that lose unsynced data, fail, or are damaged
 plain_disk                  a disk without files, for consensus alone
 host, machine, member_host  a node process, with the real log, started as in production
 taps                        checks every call of a node, and crashes it there
-old_version                 lets a member appear as one of an earlier version
 """

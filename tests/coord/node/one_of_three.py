@@ -3,19 +3,13 @@
 from typing import Any
 
 from coord.node.driver import Node
-from coord.node.peers import (
-    FEATURE_LEVEL,
-    Degradation,
-    Forward,
-    Introduce,
-    PeerFrame,
-    peer_frames,
-)
+from coord.node.peers import Degradation, Forward, Introduce, PeerFrame, peer_frames
 from coord.node.settings import NodeSettings
 from coord.process.clock import ManualClock
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import ClientFrame, WriteFrame
 from coord.protocol.ids import ClusterId, NodeId
+from coord.protocol.levels import FEATURE_LEVEL
 from coord.protocol.requests import Put
 from coord.raft.messages import (
     Append,
@@ -44,6 +38,7 @@ class RecordingPeers:
     def __init__(self) -> None:
         self.arrived: list[bytes] = []
         self.sent: list[object] = []
+        self.addresses: dict[int, str] = {}
         self.is_cut = False
 
     def send(self, to: int, payload: bytes) -> bool:
@@ -56,7 +51,7 @@ class RecordingPeers:
         return arrived
 
     def set_peers(self, addresses: dict[int, str]) -> None:
-        """Known already."""
+        self.addresses = addresses
 
     def state_of(self, peer: int) -> PeerState:
         return PeerState.DOWN if self.is_cut else PeerState.UP
@@ -131,7 +126,6 @@ class Leader(OneOfThree):
         """Members that answer nothing."""
         self.troubles: dict[int, Degradation] = {}
         """What the others report."""
-        self.level = FEATURE_LEVEL
         self.has_disk_reserve = True
         self._unanswered: list[Append] = []
         self.pass_ms(3000)
@@ -171,7 +165,7 @@ class Leader(OneOfThree):
                 addresses = f"tcp://h:1{to}", f"tcp://h:{to}"
                 names = f"n{to}", *addresses
                 troubles = self.troubles.get(to, 0)
-                fields = (*_head(message), *names, self.level, VERSION, True, troubles)
+                fields = (*_head(message), *names, FEATURE_LEVEL, VERSION, True, troubles)
                 return Introduce(*fields, has_disk_reserve=self.has_disk_reserve)
             case PreVote():
                 return PreVoteReply(*_head(message), True)

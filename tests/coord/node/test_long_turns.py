@@ -10,6 +10,7 @@ from coord.node.peers import Forward, peer_frames
 from coord.protocol.codec import client_frames, encode_batch
 from coord.protocol.frames import (
     PROTOCOL_VERSION,
+    Budget,
     ClientFrame,
     Hello,
     HelloReply,
@@ -181,7 +182,7 @@ def test_a_busy_follower_forwards_a_renewal_and_answers_it_once_committed() -> N
     follower = Follower()
 
     def append(index: int, commit: int, *frames: WriteFrame) -> Append:
-        payload = encode_batch(0, tuple(map(client_frames.encode, frames)))
+        payload = encode_batch(0, tuple(map(client_frames.encode, frames)), Budget())
         entries = (Entry(index=index, term=1, kind=EntryKind.NORMAL, payload=payload),)
         previous = index - 1
         return Append(7, 1, 2, 1, previous, min(previous, 1), entries=entries, commit=commit)

@@ -1,11 +1,13 @@
 """No request takes much more memory than an answer, or works for long without a pause."""
 
 import gc
+import lzma
 import tracemalloc
 import weakref
 from collections.abc import Callable
 from functools import cache
 from itertools import pairwise
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -38,6 +40,7 @@ from coord.store.mvcc.packer import PackingSettings
 from coord.store.packed import block
 from coord.wal.snapshot import CHUNK_BYTES_MAX
 from simulation.cluster.harness.feed import Feed, load
+from tests.coord.store.on_disk import reloaded
 
 KEYS, VALUE = 2000, bytes(8000)  # 16 MB when they are unpacked
 ALLOWED_BYTES = 6 * MIB
@@ -52,13 +55,13 @@ def pack(feed: Feed) -> None:
 
 
 @cache
-def _snapshot() -> bytes:
+def _packed() -> Feed:
     feed = Feed()
     feed.many(LeaseGrant(10**9, 7), *[Put(b"k%04d" % at, VALUE, 7) for at in range(KEYS)])
     feed.many(Put(b"job"), Compact(KEYS + 2))
     pack(feed)
     assert feed.store.packed_count == KEYS
-    return b"".join(feed.store.snapshot(is_packed=True))
+    return feed
 
 
 @pytest.fixture
@@ -66,7 +69,7 @@ def feed(monkeypatch: pytest.MonkeyPatch) -> Feed:
     monkeypatch.setattr(limits, "REPLY_BYTES_MAX", MIB // 2)
     monkeypatch.setattr(block, "_CACHED_BLOCKS", 4)
     monkeypatch.setattr(keyspace, "RUN_KEYS", 256)
-    return Feed(load(_snapshot()))
+    return Feed(reloaded(_packed().store))
 
 
 def peak_bytes(work: Callable[[], object]) -> int:
@@ -135,13 +138,19 @@ def test_reads_and_hashes_of_deleted_keys_have_bounded_memory(feed: Feed) -> Non
     )
 
 
-@pytest.mark.parametrize("ops", [(DELETE,), (LeaseRevoke(7),), PIECES])
-def test_deleted_keys_are_packed_again_by_a_start(feed: Feed, ops: tuple[Any, ...]) -> None:
+@pytest.mark.parametrize(
+    ("name", "ops"), [("range", (DELETE,)), ("lease", (LeaseRevoke(7),)), ("pieces", PIECES)]
+)
+def test_deleted_keys_of_format_2_are_packed_again_by_a_start(
+    feed: Feed, name: str, ops: tuple[Any, ...]
+) -> None:
     feed.many(*ops)
-    chunks, loader = list(feed.store.snapshot(is_packed=True)), SnapshotLoader()
+    golden = Path(__file__).parents[2] / "golden" / f"store-2-deleted-{name}.snapshot.xz"
+    whole, loader = lzma.decompress(golden.read_bytes()), SnapshotLoader()
+    chunks = [whole[at : at + MIB // 4] for at in range(0, len(whole), MIB // 4)]
     assert peak_bytes(lambda: list(map(loader.feed, chunks))) < ALLOWED_BYTES
     store = loader.finish()
-    assert list(store.snapshot(is_packed=True)) == chunks
+    assert store.digest() == feed.store.digest()
     assert store.footprint.held_bytes < ALLOWED_BYTES
 
 
@@ -166,7 +175,7 @@ def test_history_that_a_backup_pins_counts_until_it_ends() -> None:
 
 
 def test_a_retired_store_is_freed_without_the_garbage_collector() -> None:
-    store = load(_snapshot())
+    store = reloaded(_packed().store)
     keys = weakref.ref(store._space.removals)
     store.retire()
     gc.disable()

@@ -36,13 +36,14 @@ def test_format_1_is_read(stored: list[Entry]) -> None:
     assert [decode_batch(entry.payload) for entry in stored[1:]] == BATCHES
 
 
-def test_format_1_is_written(tmp_path: Path) -> None:
-    entries, frames = [Entry(9, 2, EntryKind.NOOP, b"")], (client_frames.encode(FRAME),)
-    for index, batch in enumerate(BATCHES, 10):
-        payload = encode_batch(batch.time_ms, frames, batch.budget, batch.unix_ms)
-        entries.append(Entry(index, 2, EntryKind.NORMAL, payload))
+def test_format_1_is_written(stored: list[Entry], tmp_path: Path) -> None:
+    frames = (client_frames.encode(FRAME),)
+    for entry, batch in zip(stored[1:], BATCHES, strict=True):
+        if batch.budget is not None:  # entries without one are only read
+            assert entry.payload == encode_batch(batch.time_ms, frames, batch.budget, batch.unix_ms)
+    (tmp_path / NAME).unlink()
     with closing(Spool(tmp_path, CLUSTER, pytest.fail)) as spool:
-        spool.add(entries)
+        spool.add(stored)
     assert (tmp_path / NAME).read_bytes() == bytes.fromhex(GOLDEN.read_text())
 
 

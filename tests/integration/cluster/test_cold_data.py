@@ -68,11 +68,6 @@ def test_a_member_that_meets_a_damaged_block_stops_and_is_repaired_from_the_othe
         fleet.await_voters(*THREE)
         assert values_at(fleet.client("n2")) == VALUES
 
-        fleet.stop("n3")
-        fleet.start("n3", "--feature-level", "5")
-        until(lambda: not any(tmp_path.rglob("parts-*")), lambda: fleet.log("n3"))
-        assert values_at(fleet.client("n3")) == VALUES
-
 
 def test_a_member_whose_folder_is_deleted_rescues_the_keys_on_disk_too(tmp_path):
     with started_fleet(tmp_path, "n1", options=EAGER) as fleet:

@@ -27,8 +27,8 @@ def size(text: str) -> int: return len(text)
 def test_a_producer_releases_its_backlog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "held_app.py").write_text(APP)
     monkeypatch.chdir(tmp_path)
-    # At this level, large arguments stay in memory, so a few hundred jobs raise the alarm.
-    options = ("--memory-bytes", str(200 * MIB), "--feature-level", "8")
+    # Without packing, arguments of up to 16 KiB stay in memory, and so raise the alarm.
+    options = ("--memory-bytes", str(200 * MIB), "--unpacked-keys", "0")
     with (
         started_cluster(tmp_path, nodes=1, options=options) as cluster,
         App(cluster.endpoints) as app,
@@ -39,8 +39,8 @@ def test_a_producer_releases_its_backlog(tmp_path: Path, monkeypatch: pytest.Mon
             return len(text)
 
         def fill() -> None:
-            for _ in range(400):
-                size.enqueue("x" * 400_000)
+            for _ in range(10_000):
+                size.enqueue("x" * 16_000)
 
         async def signal_beside_puts() -> None:
             async with aio.connect(cluster.endpoints) as client:
@@ -53,7 +53,7 @@ def test_a_producer_releases_its_backlog(tmp_path: Path, monkeypatch: pytest.Mon
         async def drain() -> list[State]:
             async with (
                 aio.connect(cluster.endpoints, use_reserve=True) as client,
-                working(client, "held_app:app", queues=queues),
+                working(client, "held_app:app", queues=queues[::-1]),  # the backlog last
                 asyncio.timeout(60),
             ):
                 return [(await JobStore(client).wait(job.id)).state for job in jobs]

@@ -47,10 +47,5 @@ def test_a_member_that_is_elected_during_its_replay_stays_within_its_limit(monke
     assert run_seed(5062).failure == ""
 
 
-def test_a_restarted_member_stays_within_its_limit_until_it_knows_the_feature_levels():
+def test_a_restarted_member_stays_within_its_limit_while_it_replays():
     assert run_seed(5071, kind="backlog").failure == ""
-
-
-def test_a_member_with_a_lowered_level_gets_a_snapshot_if_the_quorum_needs_it():
-    """A snapshot in the older format needed a new entry, which needed that member."""
-    assert run_seed(15310167).failure == ""

@@ -77,9 +77,6 @@ PLANTED = {
         "founders", "second cluster", "node.membership.bootstrap.Bootstrap._may_have_grown",
         lambda _: False,
     ),
-    "a new format is used beside an old member": (
-        "short", "versions", "node.membership.memory_policy.BUDGET_LEVEL", 0,
-    ),
 }  # fmt: skip
 
 

@@ -19,7 +19,7 @@ from coord.auth.records import (
 )
 from coord.auth.rules import RULES
 from coord.errors import ErrorCode
-from coord.node.peers import FEATURE_LEVEL, Forward, JoinReply, JoinRequest
+from coord.node.peers import Forward, JoinReply, JoinRequest
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import (
     Challenge,
@@ -41,6 +41,7 @@ from coord.protocol.frames import (
     WriteRejected,
     WriteReply,
 )
+from coord.protocol.levels import FEATURE_LEVEL
 from coord.protocol.requests import (
     ChangeMembers,
     Claim,

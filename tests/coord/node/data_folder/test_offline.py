@@ -7,7 +7,7 @@ import pytest
 from coord.errors import Corruption, Misuse, Unavailable
 from coord.node.data_folder.offline import read_offline
 from coord.protocol.codec import client_frames, encode_batch
-from coord.protocol.frames import WriteFrame
+from coord.protocol.frames import Budget, WriteFrame
 from coord.protocol.requests import Put
 from coord.raft.messages import Entry, EntryKind, HardState, Write
 from coord.wal.disk import RealDisk
@@ -22,7 +22,7 @@ IDENTITY = Identity(7, 1)  # type: ignore[arg-type]
 
 def put(index: int, term: int, key: bytes) -> Entry:
     frame = WriteFrame(1, 0, 0, (Put(key, b"v"),))
-    payload = encode_batch(0, (client_frames.encode(frame),))
+    payload = encode_batch(0, (client_frames.encode(frame),), Budget())
     return Entry(index, term, EntryKind.NORMAL, payload)
 
 

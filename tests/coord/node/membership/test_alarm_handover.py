@@ -4,8 +4,9 @@ import pytest
 
 from coord.errors import ErrorCode
 from coord.node.memory_plan import AlarmLevel
-from coord.node.peers import FEATURE_LEVEL, Degradation, Introduce
+from coord.node.peers import Degradation, Introduce
 from coord.protocol.frames import WriteRejected
+from coord.protocol.levels import FEATURE_LEVEL
 from coord.protocol.limits import DISK_RESERVE_BYTES
 from coord.raft.messages import (
     Append,

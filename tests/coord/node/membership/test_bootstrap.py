@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 
 from coord.node.membership.bootstrap import ASK_THE_LEADER, Bootstrap, JoinOptions
-from coord.node.peers import FEATURE_LEVEL, Introduce, JoinDecision, JoinReply, peer_frames
+from coord.node.peers import Introduce, JoinDecision, JoinReply, peer_frames
 from coord.process.clock import ManualClock
+from coord.protocol.levels import FEATURE_LEVEL
 from coord.raft.messages import Heartbeat, Member
 from coord.wal.origin import Origin
 

@@ -3,9 +3,10 @@
 import pytest
 
 from coord.node.membership.directory import Directory
-from coord.node.peers import LARGE_LEVEL, LEAN_LEVEL, Introduce
+from coord.node.peers import Introduce
 from coord.node.settings import NodeSettings
 from coord.protocol.ids import ClusterId, NodeId
+from coord.protocol.levels import OLDEST_LEVEL
 from coord.raft.messages import Member, Membership
 
 pytestmark = pytest.mark.quick
@@ -85,15 +86,6 @@ def test_member_list_from_before_this_node_joined_is_ignored() -> None:
     assert set(directory.members) == {1, 2}
 
 
-def test_old_member_is_distinguished_from_one_not_yet_seen() -> None:
-    directory = Directory(_SETTINGS)
-    unheard = directory.explain_outdated(directory.outdated())
-    assert unheard == "no contact with n2 since the leader started: start them, or try again"
-    directory.learn(Introduce(9, 1, 2, 1, "n2", "tcp://h:2"), 0.0)
-    assert directory.explain_outdated(directory.outdated()) == "n2: update and start them first"
-    assert directory.explain_outdated(()) == ""
-
-
 def _one_of_three() -> Directory:
     directory = Directory(_SETTINGS)
     members = tuple(Member(node, f"n{node}", f"tcp://h:1{node}") for node in (1, 2, 3))
@@ -101,29 +93,11 @@ def _one_of_three() -> Directory:
     return directory
 
 
-def _hear(directory: Directory, node: int, level: int, common_level: int = 0) -> None:
-    introduce = Introduce(9, 1, node, 1, f"n{node}", "", level=level, common_level=common_level)
-    directory.learn(introduce, 0.0)
-
-
-def test_the_level_of_an_absent_member_is_taken_from_another_but_not_passed_on() -> None:
+def test_a_member_has_the_oldest_level_until_it_announces_another() -> None:
     directory = _one_of_three()
-    _hear(directory, 2, LARGE_LEVEL)
-    assert directory.all_support(LARGE_LEVEL) is None
-    _hear(directory, 2, LARGE_LEVEL, common_level=LARGE_LEVEL)
-    assert directory.all_support(LARGE_LEVEL) is True
-    assert directory.common_level == 0
-
-
-def test_a_member_that_lowers_its_level_outweighs_what_another_reports() -> None:
-    directory = _one_of_three()
-    _hear(directory, 2, LARGE_LEVEL, common_level=LARGE_LEVEL)
-    _hear(directory, 3, LEAN_LEVEL)
-    assert directory.all_support(LARGE_LEVEL) is False
-    assert directory.common_level == LEAN_LEVEL
-
-
-def test_a_member_that_has_just_started_reports_the_level_of_its_data() -> None:
-    directory = _one_of_three()
-    directory.used_level = lambda: LARGE_LEVEL
-    assert directory.common_level == LARGE_LEVEL
+    assert directory.members_below(OLDEST_LEVEL) == set()
+    assert directory.members_below(OLDEST_LEVEL + 1) >= {2, 3}
+    for node, level in ((2, OLDEST_LEVEL + 1), (3, OLDEST_LEVEL - 1)):
+        directory.learn(Introduce(9, 1, node, 1, f"n{node}", "", level=level), 0.0)
+    assert directory.members_below(OLDEST_LEVEL) == {3}
+    assert 2 not in directory.members_below(OLDEST_LEVEL + 1)

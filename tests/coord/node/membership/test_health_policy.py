@@ -4,11 +4,12 @@ import pytest
 
 from coord.errors import ErrorCode
 from coord.node.membership.health_policy import describe
-from coord.node.peers import FEATURE_LEVEL, Degradation, Introduce
+from coord.node.peers import Degradation, Introduce
 from coord.node.state.maintenance import internal_frame
 from coord.protocol import limits
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import Hello, HelloReply, ReadFrame, WriteRejected
+from coord.protocol.levels import FEATURE_LEVEL
 from coord.protocol.requests import (
     ErrorReply,
     MachineStatus,

@@ -1,17 +1,11 @@
 """Changes of members: what the leader says of them before and after they are committed."""
 
 from coord.errors import ErrorCode
-from coord.node.peers import (
-    DIRECTORY_LEVEL,
-    FEATURE_LEVEL,
-    PACKED_LEVEL,
-    JoinDecision,
-    JoinReply,
-    JoinRequest,
-    peer_frames,
-)
+from coord.node.peers import Introduce, JoinDecision, JoinReply, JoinRequest, peer_frames
 from coord.protocol.frames import HelloReply, ReadFrame, ReadReply
+from coord.protocol.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from coord.protocol.requests import ChangeMembers, ErrorReply, ListMembers, MemberAct, MembersReply
+from coord.raft.messages import Heartbeat
 from tests.coord.node.one_of_three import FRAME, ROUTE, Leader, OneOfThree
 
 REMOVE = ReadFrame(1, False, (ChangeMembers(MemberAct.REMOVE, "n3"),))
@@ -42,25 +36,6 @@ def test_a_repeated_removal_is_answered_once_it_is_committed() -> None:
     assert _told(leader) == [{"n1", "n2"}] * 2
     leader.send(REMOVE)
     assert _told(leader) == [{"n1", "n2"}]
-
-
-def test_the_first_change_waits_until_no_member_is_too_old_for_it() -> None:
-    leader = Leader()
-    leader.level = DIRECTORY_LEVEL - 1
-    leader.pass_ms(3000)
-    add = ReadFrame(1, False, (ChangeMembers(MemberAct.ADD, "n4", "tcp://h:4"),))
-    leader.send(add)
-    leader.settle()
-    reply = leader.clients.take(ROUTE)[-1]
-    assert isinstance(reply, ReadReply)
-    (error,) = reply.replies
-    assert isinstance(error, ErrorReply)
-    assert error.code == ErrorCode.MEMBERS_TOO_OLD
-    assert "n2 and n3: update" in error.detail
-    leader.level = FEATURE_LEVEL
-    leader.pass_ms(3000)
-    leader.send(add)
-    assert _told(leader) == [{"n1", "n2", "n3", "n4"}]
 
 
 def test_members_are_listed_as_they_are_committed() -> None:
@@ -156,20 +131,9 @@ def _replace_n2(leader: Leader) -> None:
     leader.pass_ms(3000)
     leader.send(ReadFrame(1, False, (ChangeMembers(MemberAct.REPLACE, "n2"),)))
     assert _told(leader) == [{"n1", "n2", "n3"}]
-    leader.level = FEATURE_LEVEL
     leader.pass_ms(3000)
     leader.send(FRAME)
     leader.settle()
-
-
-def test_replacing_the_last_old_member_does_not_end_the_upgrade() -> None:
-    leader = Leader()
-    leader.level = PACKED_LEVEL
-    _replace_n2(leader)
-    assert not leader.node.parts.applier.has_budgets
-    _knock(leader, "n2", level=0)
-    leader.settle()
-    assert _knock(leader, "n2", level=0).verdict == JoinDecision.WELCOME
 
 
 def test_an_old_version_cannot_join_a_cluster_whose_log_it_cannot_read() -> None:
@@ -178,11 +142,24 @@ def test_an_old_version_cannot_join_a_cluster_whose_log_it_cannot_read() -> None
     leader.settle()
     leader.clients.take(ROUTE)
     _replace_n2(leader)
-    assert leader.node.parts.applier.has_budgets
     for name in ("n2", "n4"):
-        reply = _knock(leader, name, level=0)
+        reply = _knock(leader, name, level=OLDEST_LEVEL - 1)
         assert reply.verdict == JoinDecision.REFUSED
         assert "upgrade it to coord" in reply.detail
+
+
+def test_a_member_below_the_oldest_level_is_ignored_until_it_is_upgraded() -> None:
+    node = OneOfThree()
+    for _ in range(2):
+        node.hear(Introduce(7, 1, 2, 1, "n2", "", level=OLDEST_LEVEL - 1))
+        node.hear(Heartbeat(7, 1, 2, 1, 0, 0))
+    assert node.node.leader == 0
+    assert set(node.peers.addresses) == {3}
+    assert node.reports.count("member is too old") == 1
+    node.hear(Introduce(7, 1, 2, 1, "n2", "", level=OLDEST_LEVEL))
+    node.hear(Heartbeat(7, 1, 2, 1, 0, 0))
+    assert node.node.leader == 2
+    assert set(node.peers.addresses) == {2, 3}
 
 
 def test_a_member_that_answers_is_never_taken_for_silent_at_a_check_of_the_quorum() -> None:

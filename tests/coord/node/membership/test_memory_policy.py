@@ -11,7 +11,7 @@ from coord import ops
 from coord.config import NodeConfig
 from coord.errors import ErrorCode
 from coord.node.memory_plan import AlarmLevel, MemoryPlan
-from coord.node.peers import FEATURE_LEVEL, LEAN_LEVEL, PACKED_LEVEL, Degradation, Introduce
+from coord.node.peers import Degradation, Introduce
 from coord.node.serve import settings_from
 from coord.node.state.maintenance import internal_frame
 from coord.protocol.codec import client_frames, encode_batch
@@ -23,6 +23,7 @@ from coord.protocol.frames import (
     WriteRejected,
     WriteReply,
 )
+from coord.protocol.levels import FEATURE_LEVEL
 from coord.protocol.limits import MIB
 from coord.protocol.requests import (
     Claim,
@@ -98,20 +99,8 @@ class Cluster(Leader):
         self.pass_ms(200)
 
 
-@pytest.mark.parametrize("level", [PACKED_LEVEL, LEAN_LEVEL])
-def test_growth_is_refused_and_returns_after_a_delete(level: int) -> None:
-    cluster = Cluster(feature_level=level)
-    assert cluster.fill() == 11
-    assert cluster.fill(use_reserve=True) == 10
-    assert cluster.node.parts.host_stats.describe(0).memory_alarm == 2
-    assert cluster.writes(DeleteRange(b"big/", b"big0"))
-    cluster.pass_ms(300)
-    assert cluster.writes(Put(b"again", VALUE))
-    assert cluster.node.parts.applier.has_budgets is (level == LEAN_LEVEL)
-
-
-def test_values_that_stay_in_memory_raise_the_alarm_at_the_newest_level() -> None:
-    cluster = Cluster(feature_level=FEATURE_LEVEL)
+def test_values_that_stay_in_memory_raise_the_alarm() -> None:
+    cluster = Cluster()
     # These values are too small to be stored separately, and claimed keys are never packed.
     batch = Txn((), (Put(b"small/ready/", bytes(10_000), sequence=True),) * 10)
     claim = Claim(b"small/ready/", b"small/held/", SESSION, limit=10)
@@ -128,8 +117,8 @@ def test_values_that_stay_in_memory_raise_the_alarm_at_the_newest_level() -> Non
     assert cluster.node.parts.host_stats.describe(0).memory_alarm == 0
 
 
-def test_large_values_cause_no_alarm_at_the_newest_level() -> None:
-    cluster = Cluster(feature_level=FEATURE_LEVEL)
+def test_large_values_cause_no_alarm() -> None:
+    cluster = Cluster()
     assert cluster.fill() == 24
     assert cluster.node.parts.host_stats.describe(0).memory_alarm == 0
 
@@ -188,14 +177,6 @@ def test_processes_that_run_out_raise_the_alarm_unless_they_are_a_minority() -> 
         assert cluster.writes(Put(b"%d" % member)) is passes
 
 
-def test_entries_have_no_budget_while_a_member_is_older() -> None:
-    cluster = Cluster()
-    cluster.level = PACKED_LEVEL
-    cluster.pass_ms(1200)
-    assert cluster.writes(Put(b"new"))
-    assert not cluster.node.parts.applier.has_budgets
-
-
 def test_an_idle_leader_ends_more_leases_than_fit_into_one_entry() -> None:
     cluster = Cluster()
     cluster.send(WriteFrame(5, 1, 50, (LeaseGrant(500),) * 9))
@@ -222,7 +203,9 @@ def test_nobody_reads_the_empty_store_of_a_member_that_makes_room_for_a_snapshot
 
 def test_a_follower_takes_no_more_entries_while_too_many_wait_to_be_applied() -> None:
     follower = OneOfThree(memory=MemoryPlan.of(96 * MIB), apply_slice_entries=1)
-    payload = encode_batch(0, (client_frames.encode(internal_frame(Put(b"k", bytes(MIB)))),))
+    payload = encode_batch(
+        0, (client_frames.encode(internal_frame(Put(b"k", bytes(MIB)))),), Budget()
+    )
     entries = [
         Entry(index=at, term=1, kind=EntryKind.NORMAL, payload=payload) for at in range(1, 11)
     ]
@@ -247,4 +230,4 @@ def test_requests_have_a_budget_even_without_a_memory_limit(tmp_path: Path) -> N
         initial_cluster={"n1": "tcp://127.0.0.1:7411"},
     )
     cluster = Cluster(settings_from(config).within(0).memory)
-    assert cluster.node.parts.applier.has_budgets
+    assert cluster.memory.budget == Budget()

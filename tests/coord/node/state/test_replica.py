@@ -5,6 +5,7 @@ import pytest
 from coord.node.state.maintenance import internal_frame
 from coord.protocol import limits
 from coord.protocol.codec import client_frames, encode_batch
+from coord.protocol.frames import Budget
 from coord.protocol.requests import Put
 from coord.raft.messages import Entry, EntryKind, HardState, Heartbeat
 from coord.store.state_machine import Store
@@ -17,7 +18,7 @@ ENTRIES = 10 * limits.APPLY_SLICE_ENTRIES
 
 def restarted(committed: int) -> OneOfThree:
     """A follower with a log that calls for a snapshot, which has just heard from its leader."""
-    payload = encode_batch(0, (client_frames.encode(internal_frame(Put(b"k"))),))
+    payload = encode_batch(0, (client_frames.encode(internal_frame(Put(b"k"))),), Budget())
     entries = [
         Entry(index=index, term=1, kind=EntryKind.NORMAL, payload=payload)
         for index in range(1, ENTRIES + 1)

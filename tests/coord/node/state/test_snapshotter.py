@@ -1,7 +1,10 @@
 """Tests of snapshots written while the store goes on serving."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from coord.node.driver import load_store
 from coord.node.settings import NodeSettings
 from coord.node.state.snapshotter import Snapshotter
 from coord.protocol.frames import Batch, WriteFrame
@@ -44,6 +47,10 @@ def _finish(snapshotter: Snapshotter) -> None:
         snapshotter.go_on()
 
 
+def _saved_digest(storage: InstantStorage) -> bytes:
+    return load_store(iter(storage.saved), parts=storage.open_parts()).digest()
+
+
 def test_late_result_of_an_abandoned_snapshot_does_not_affect_the_next() -> None:
     storage = InstantStorage()
     snapshotter = _snapshotter(storage)
@@ -60,8 +67,8 @@ def test_late_result_of_an_abandoned_snapshot_does_not_affect_the_next() -> None
     snapshotter.saved(SnapshotSaved(given_up, 0))  # overtaken by what replaced the store
     assert not snapshotter.maybe_start(store, LogIndex(9), _TERM, _MEMBERS)
     _finish(snapshotter)
-    assert b"".join(storage.saved) == b"".join(store.snapshot(1000))
-    snapshotter.saved(SnapshotSaved(SnapshotMeta(9, _TERM, _MEMBERS), 1000))
+    assert _saved_digest(storage) == store.digest()
+    snapshotter.saved(SnapshotSaved(SnapshotMeta(9, _TERM, _MEMBERS), 1000, storage.open_parts()))
     assert snapshotter.want(LogIndex(9)) is not None
 
 
@@ -160,7 +167,6 @@ def test_a_snapshot_that_does_not_fit_asks_for_the_reserve_once_keys_are_deleted
 def test_the_next_snapshot_needs_the_new_values_also_after_a_compaction() -> None:
     storage, feed = InstantStorage(), Feed()
     snapshotter = _snapshotter(storage)
-    snapshotter.readable.packed = snapshotter.readable.incremental = True
     feed.many(*(Put(b"old%d" % number, bytes(100_000)) for number in range(5)))
     snapshotter.want(LogIndex(9))
     assert _starts(snapshotter, feed)
@@ -207,35 +213,39 @@ def test_a_snapshot_that_only_shortens_the_start_yields_to_clients(hurry: str) -
     if hurry == "a peer waits":
         snapshotter.want(LogIndex(5))
     assert _slices_of_a_tick(snapshotter, store, 10 if hurry == "few clients" else 1_000) > 2
-    assert b"".join(storage.saved) == b"".join(store.snapshot(1000))
+    assert _saved_digest(storage) == store.digest()
 
 
-@pytest.mark.parametrize(("value_bytes", "slices"), [(1_000, 4), (300_000, 2)])
+@pytest.mark.parametrize(("value_bytes", "slices"), [(10_000, 4), (300_000, 2)])
 def test_a_snapshot_hurries_while_it_keeps_compacted_history_in_memory(
-    value_bytes: int, slices: int
+    value_bytes: int, slices: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     storage, feed = InstantStorage(), Feed()
-    feed.many(*(Put(b"k%04d" % number, bytes(value_bytes)) for number in range(20)))
-    snapshotter, whole = _snapshotter(storage), b"".join(feed.store.snapshot(1000))
+    feed.many(*(Put(b"k%04d" % number, bytes(value_bytes)) for number in range(100)))
+    snapshotter, whole = _snapshotter(storage), feed.store.digest()
     snapshotter.want(LogIndex(9))
     assert _starts(snapshotter, feed)
     snapshotter.go_on()
 
+    save_chunk = Mock(wraps=storage.save_chunk)
+    monkeypatch.setattr(storage, "save_chunk", save_chunk)
+
     def slices_of_an_iteration() -> int:
-        before = len(storage.saved)
+        before = save_chunk.call_count
         snapshotter.pace(feed.store, 1_000)
         snapshotter.go_on()
-        return len(storage.saved) - before
+        return save_chunk.call_count - before
 
     assert slices_of_an_iteration() == 1
     feed.do(Compact(10))
     assert slices_of_an_iteration() == slices
     _finish(snapshotter)
-    assert b"".join(storage.saved) == whole
+    assert _saved_digest(storage) == whole
 
 
 def test_the_time_that_a_snapshot_yields_is_not_taken_for_a_slow_disk() -> None:
-    store, snapshotter, now_ms = _store(200), _snapshotter(InstantStorage()), 10_000.0
+    storage = InstantStorage()
+    store, snapshotter, now_ms = _store(200), _snapshotter(storage), 10_000.0
     snapshotter.replay.tick(0.0)
     snapshotter.replay.spent_ms = 5_000
     snapshotter.replay.tick(now_ms)
@@ -243,7 +253,9 @@ def test_the_time_that_a_snapshot_yields_is_not_taken_for_a_slow_disk() -> None:
     while snapshotter.busy:
         snapshotter.replay.tick(now_ms := now_ms + TICK_MS)
         _slices_of_a_tick(snapshotter, store, 1_000)
-    snapshotter.saved(SnapshotSaved(SnapshotMeta(5, _TERM, _MEMBERS), 100_000))
+    snapshotter.saved(
+        SnapshotSaved(SnapshotMeta(5, _TERM, _MEMBERS), 100_000, storage.open_parts())
+    )
     snapshotter.replay.spent_ms = 5_000
     assert not snapshotter.maybe_start(store, LogIndex(6), _TERM, _MEMBERS), "there is a pause"
     snapshotter.replay.tick(now_ms + 10 * TICK_MS)
@@ -253,7 +265,6 @@ def test_the_time_that_a_snapshot_yields_is_not_taken_for_a_slow_disk() -> None:
 def test_a_snapshot_is_tried_on_a_full_disk_although_not_all_keys_would_fit() -> None:
     storage, store = InstantStorage(), _store(4_000)
     snapshotter = _snapshotter(storage, disk_reserve_bytes=800_000)
-    snapshotter.readable.packed = snapshotter.readable.incremental = True
     for index in (1, 2):
         snapshotter.want(LogIndex(index))
         assert snapshotter.maybe_start(store, LogIndex(index), _TERM, _MEMBERS)

@@ -28,7 +28,6 @@ from coord.protocol.requests import (
 from coord.raft.messages import ChunkReceived, ChunkStored
 from coord.store.large.values import location_of
 from coord.store.loading.conversion import as_incremental
-from coord.store.snapshots.blocks import LARGE_MAGIC, LEAN_MAGIC
 from coord.store.watches import WatchSpec
 from coord.wal.part_files import OpenPartFile
 from simulation.cluster.harness.feed import Feed, load
@@ -51,7 +50,7 @@ def value_of(number: int) -> bytes:
 
 def saved_values(is_packed: bool = True, count: int = COUNT) -> tuple[Feed, OnDisk]:
     feed = Feed()
-    folder = OnDisk(is_lean=True, separates_values=True)
+    folder = OnDisk()
     feed.many(LeaseGrant(3_600_000, 1), LeaseGrant(3_600_000, 2))
     feed.many(*[Put(key_of(number), value_of(number), 1) for number in range(count)])
     folder.save(feed.store)
@@ -169,21 +168,6 @@ def test_a_backup_and_its_restore_hold_few_values_at_a_time(restore) -> None:
     finally:
         tracemalloc.stop()
     assert peak_bytes < 40 * SIZE
-
-
-def test_going_back_writes_format_4(stored) -> None:
-    feed, folder = stored
-    feed.do(DeleteRange(key_of(30), ALL[1]))
-    folder.save(feed.store)
-    assert next(folder.storage.open_snapshot()).startswith(LARGE_MAGIC)
-    digest = feed.store.digest()
-    while feed.store.recall_large_values():
-        pass
-    folder.separates_values = False
-    folder.save(feed.store)
-    assert next(folder.storage.open_snapshot()).startswith(LEAN_MAGIC)
-    assert feed.store.footprint.held_bytes > 30 * SIZE
-    assert folder.load().digest() == digest
 
 
 def test_a_damaged_value_loses_only_its_own_key(stored, monkeypatch) -> None:

@@ -29,7 +29,7 @@ from coord.store.snapshots.blocks import PACKED_MAGIC, Block, End, Head, LeaseRo
 from coord.store.snapshots.blockstream import BlockReader, BlockWriter
 from coord.store.snapshots.restart import survey
 from simulation.cluster.harness.feed import Feed, load
-from tests.coord.store.on_disk import OnDisk
+from tests.coord.store.on_disk import OnDisk, meta_of
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "store-2.snapshot"
 ALL = PackingSettings(unpacked_keys=1)
@@ -120,8 +120,9 @@ def test_packed_keys_take_a_fraction_of_memory_and_of_a_snapshot() -> None:
         each.footprint.memory_bytes - each.footprint.past_memory_bytes for each in (packed, plain)
     )
     assert small * 10 < large
-    size_bytes = len(b"".join(packed.snapshot(is_packed=True)))
-    assert size_bytes <= packed.footprint.packed_snapshot_bytes
+    folder = OnDisk()
+    assert folder.save(packed)
+    size_bytes = folder.written_bytes
     assert size_bytes * 2 < len(b"".join(plain.snapshot()))
 
 
@@ -224,14 +225,25 @@ def test_the_format_of_version_2_stays_readable() -> None:
     store, wanted = load(GOLDEN.read_bytes()), worn().store
     assert store.packed_count == wanted.packed_count == 139
     assert store.digest() == wanted.digest()
-    assert b"".join(store.snapshot(is_packed=True)) == GOLDEN.read_bytes()
     assert store.mod_revision(b"done/00149") == 151
     assert sorted(store.lease_keys(2)) == sorted(wanted.lease_keys(2))
     assert len(store.read(Range(DONE, DONE_END, 1, value_prefix=b"d")).kvs) == 1  # type: ignore[union-attr]
 
 
+def test_a_snapshot_file_of_version_2_is_received_and_replaced() -> None:
+    wanted, folder = worn(), OnDisk()
+    recorded = GOLDEN.with_name("store-2-file.snapshot").read_bytes()
+    assert folder.receive(meta_of(wanted.store), recorded)
+    upgraded = Feed(folder.load())
+    for each in (wanted, upgraded):
+        each.do(Put(b"new"))
+    assert folder.save(upgraded.store)
+    assert folder.load().digest() == wanted.store.digest()
+
+
 def test_every_changed_byte_of_a_packed_snapshot_is_noticed() -> None:
-    whole = b"".join(ended(3).store.snapshot(is_packed=True))
+    whole = GOLDEN.with_name("store-2-small.snapshot").read_bytes()
+    assert load(whole).digest() == ended(3).store.digest()
     for at in range(len(whole)):
         with pytest.raises(ProtocolError):
             load(whole[:at] + bytes((whole[at] ^ 3,)) + whole[at + 1 :])

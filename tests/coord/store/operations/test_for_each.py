@@ -14,7 +14,6 @@ from coord.auth.rules import missing
 from coord.errors import ErrorCode
 from coord.node.clients.growth import GrowthFilter
 from coord.node.memory_plan import AlarmLevel
-from coord.node.peers import FOR_EACH_LEVEL
 from coord.node.refusals import explain_write
 from coord.protocol import limits
 from coord.protocol.codec import client_frames, decode_batch, encode_batch
@@ -85,12 +84,11 @@ def test_golden_entries_keep_their_bytes_and_their_effect(name: str) -> None:
     assert {kv.key.decode(): kv.value.decode() for kv in found.kvs} == golden["keys"]
 
 
-@pytest.mark.parametrize(("level", "replies"), [(FOR_EACH_LEVEL - 1, 3), (FOR_EACH_LEVEL, 1)])
-def test_the_log_has_the_expansion_until_all_members_know_it(level: int, replies: int) -> None:
+def test_the_log_has_the_operation_and_not_its_expansion() -> None:
     op = ForEach((Column(b"q/", (b"1", b"2", b"3")),))
     reply: Any
-    (reply,) = LoneNode(feature_level=level).write(Txn((), (op,)))
-    assert len(reply.replies[0].replies) == replies
+    (reply,) = LoneNode().write(Txn((), (op,)))
+    assert len(reply.replies[0].replies) == 1
 
 
 @pytest.mark.parametrize(

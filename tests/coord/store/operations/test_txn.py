@@ -6,7 +6,6 @@ from typing import Any, cast
 import pytest
 
 from coord.errors import ErrorCode
-from coord.node.peers import COUNT_LEVEL
 from coord.protocol import limits
 from coord.protocol.model import Cause
 from coord.protocol.requests import (
@@ -120,11 +119,9 @@ def test_a_sum_adds_the_numbers_at_the_ends_of_the_values() -> None:
 
 
 @pytest.mark.parametrize("target", [CompareTarget.COUNT, CompareTarget.SUM])
-def test_a_count_stays_out_of_the_log_until_all_members_know_it(target: CompareTarget) -> None:
+def test_a_member_accepts_a_comparison_of_counts(target: CompareTarget) -> None:
     counting = Txn((), (Txn((Compare(b"a", target, LT, 1),), (Put(b"a"),)),))
-    replies: Any = LoneNode(feature_level=COUNT_LEVEL - 1).write(counting, Put(b"b"))
-    assert (replies[0].code, type(replies[1])) == (ErrorCode.MEMBERS_TOO_OLD, PutReply)
-    replies = LoneNode(feature_level=COUNT_LEVEL).write(counting)
+    replies: Any = LoneNode().write(counting)
     assert replies[0].replies[0].succeeded
 
 

@@ -4,7 +4,6 @@ from contextlib import nullcontext
 
 import pytest
 
-from coord.store.large import values
 from simulation.cluster.scenarios.large_values import scaled_large_values
 from tests.coord.store.mvcc.test_packing_twin import live, small_parts  # noqa: F401
 from tests.coord.store.on_disk import scale_down
@@ -14,7 +13,6 @@ from tests.coord.store.snapshots.test_parts_twin import Saved
 class Fetched(Saved):
     def __init__(self, random):
         super().__init__(random)
-        self._folder.is_lean = self._folder.separates_values = values.INLINE_BYTES_MAX < 100
         self._fetch = None
         self._expected = b""
 

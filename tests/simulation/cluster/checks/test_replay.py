@@ -2,7 +2,7 @@
 
 from coord.errors import ErrorCode
 from coord.protocol.codec import client_frames, encode_batch
-from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.frames import Batch, Budget, WriteFrame
 from coord.protocol.model import Cause
 from coord.protocol.requests import (
     Compact,
@@ -88,6 +88,6 @@ def test_the_past_can_be_read_even_when_compacted() -> None:
 
 def test_only_normal_entries_are_replayed() -> None:
     frames = tuple(client_frames.encode(f) for f in (_frame(0, OpenWriter()), _frame(1, Put(b"k"))))
-    payload = encode_batch(0, frames)
+    payload = encode_batch(0, frames, Budget())
     log = [Entry(1, 1, EntryKind.NOOP, b""), Entry(2, 1, EntryKind.NORMAL, payload)]
     assert Replay.of(log).store.revision == 2
