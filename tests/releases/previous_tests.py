@@ -30,13 +30,6 @@ MARKERS = "not (campaign or foreign or long)"
 RESULTS = "results.json"
 
 
-def pytest_configure():
-    """Take the upgrade step `coord_check_failures = false`, without loading its plugin."""
-    from coord.process import under_test
-
-    under_test.checks_failures = False
-
-
 def pytest_terminal_summary(terminalreporter, config):
     if not hasattr(config, "workerinput"):
         results = {

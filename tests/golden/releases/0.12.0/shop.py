@@ -56,7 +56,7 @@ WAIT_S = 100
 USERS = ("root", "viewer", "enqueuer", "signaller", "operator", "web")
 DECADE = timedelta(days=3660)
 NEW_YEAR = date(2020, 1, 1)
-app = App()
+app = App(bind_queues=False)  # a `note` is moved to the queue of a restricted role
 
 
 @dataclass
@@ -924,7 +924,7 @@ def finish() -> dict[str, object]:
 def work_as_users() -> None:
     with ExitStack() as stack:
         users = {it: stack.enter_context(App(user=it, password=f"pw-{it}")) for it in USERS}
-        delayed = add.options(delay=900, group="news").call(1)
+        delayed = add.options(delay=900, group="mail:news").call(1)
         for name in ("enqueuer", "web", "operator"):
             now, later = users[name].enqueue_many([add.call(1), delayed])
             assert now.result(WAIT_S) == users["viewer"].handle(now.id).result(WAIT_S) == 2
