@@ -219,9 +219,8 @@ class AsJobs(InNewApp, TestCase):
         kit = self.start()
         packed = {"args": ["acme"], "kwargs": {}}
         assert call_of(sync, "acme").new_job(0).job.args == packed
-        with mock.patch(
-            "coord.django.task_app.by_name", return_value=packed
-        ):  # as 0.11.0 stored it
+        # As 0.11.0 stored it.
+        with mock.patch("coord.django.task_app.by_name", side_effect=lambda stored: stored):
             self.app.schedule("s", timedelta(minutes=1), call_of(sync, "acme"))
         assert self.app.schedules.get("s").schedule.job.args == packed
         kit.advance(minutes=1)
