@@ -42,7 +42,7 @@ from coord.workers.child.channel import Channel
 from coord.workers.child.concurrent import serve_concurrently
 from coord.workers.child.crash_stacks import show_crash_stacks
 from coord.workers.child.declarations import DeclarationWriter
-from coord.workers.child.exception_text import import_failure
+from coord.workers.child.exception_text import import_failure, reuse_thread
 from coord.workers.child.fork_server import run_program, serve_forks
 from coord.workers.child.inheritance import Inheritance
 from coord.workers.child.job_functions import loaded
@@ -134,6 +134,7 @@ def main(arguments: list[str]) -> None:
         if isinstance(config, Configure):
             state = ProcessState(logs, streams)
             state.preserve_import_effects()
+            reuse_thread()
             capture_programs(logs)
             note_terminated_programs(logs)
             host = Host(channel.send, config.grace_ms, lambda: len(logs.running()) == 1)

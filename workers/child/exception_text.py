@@ -1,15 +1,20 @@
 """Formats exceptions safely, however their classes behave.
 
 The text comes from user code, which may raise, never return, or have thousands of chained
-exceptions. It is therefore computed in a thread of its own, for a limited time.
+exceptions. It is therefore computed in another thread, for a limited time.
+
+During an outage, the same frames fail many times. Python parses the source of each frame to
+underline its expression, so formatted frames are cached.
 """
 
 import importlib
 import os
+import queue
 import threading
 import traceback
 from collections.abc import Callable
 from types import TracebackType
+from typing import Any
 
 from coord.workers.app import importing, load
 from coord.workers.errors import AppNotFound
@@ -19,6 +24,7 @@ from coord.workers.functions.migration_hints import add_setup_hint
 ANSWER_S = 2.0
 CHAIN_MAX = 50  # length of a chain of exceptions; earlier ones are left out
 FRAMES_MAX = 1000  # per exception; the last ones are kept
+CACHED_FRAMES_MAX = 1000
 
 
 class NoAnswer(Exception):
@@ -36,7 +42,7 @@ def message_of(error: BaseException) -> str:
     Raises:
         NoAnswer: it took too long.
     """
-    return _call_with_timeout(lambda: _format_message(error))
+    return _threads.call(lambda: _format_message(error))
 
 
 def traceback_of(error: BaseException) -> str:
@@ -45,7 +51,7 @@ def traceback_of(error: BaseException) -> str:
     Raises:
         NoAnswer: it took too long.
     """
-    return _call_with_timeout(lambda: _format_traceback(error))
+    return _threads.call(lambda: _format_traceback(error))
 
 
 def application_trace(error: BaseException) -> TracebackType | None:
@@ -80,20 +86,85 @@ def _is_import(file: str) -> bool:
     return file.startswith(("<frozen importlib", *_IMPORT_MACHINERY_PATHS))
 
 
-def _call_with_timeout(format_text: Callable[[], str]) -> str:
-    """Return `format_text()`, computed in a thread; raise `NoAnswer` after ANSWER_S."""
-    texts: list[str] = []
-    thread = threading.Thread(
-        target=lambda: texts.append(format_text()), name="exception", daemon=True
-    )
-    try:
-        thread.start()
-    except RuntimeError:  # no thread can be started, such as when memory is short
-        return format_text()
-    thread.join(ANSWER_S)
-    if not texts:
-        raise NoAnswer
-    return texts[0]
+class _TextThreads:
+    """Computes texts in threads, so that the caller can stop waiting for them.
+
+    Attributes:
+        is_reusing: whether one thread stays for later texts.
+    """
+
+    type _Inbox = queue.SimpleQueue[tuple[Callable[[], str], queue.SimpleQueue[str]]]
+
+    def __init__(self) -> None:
+        self.is_reusing = False
+        self._idle: list[_TextThreads._Inbox] = []
+
+    def call(self, format_text: Callable[[], str]) -> str:
+        """Return `format_text()`; raise `NoAnswer` after ANSWER_S."""
+        try:
+            inbox = self._idle.pop()
+        except IndexError:
+            inbox = queue.SimpleQueue()
+            thread = threading.Thread(
+                target=self._serve, args=(inbox,), name="exception", daemon=True
+            )
+            try:
+                thread.start()
+            except RuntimeError:  # no thread can be started, such as when memory is short
+                return format_text()
+        else:
+            thread = None
+        answer: queue.SimpleQueue[str] = queue.SimpleQueue()
+        inbox.put((format_text, answer))
+        try:
+            text = answer.get(timeout=ANSWER_S)
+        except queue.Empty:
+            raise NoAnswer from None
+        if thread is not None and not self.is_reusing:
+            thread.join()
+        return text
+
+    def _serve(self, inbox: _Inbox) -> None:
+        is_needed = True
+        while is_needed:
+            format_text, answer = inbox.get()
+            text = format_text()
+            del format_text  # it refers to the exception, and thus to the job's variables
+            if is_needed := self.is_reusing and not self._idle:
+                self._idle.append(inbox)
+            answer.put(text)
+
+
+_threads = _TextThreads()
+
+
+def reuse_thread() -> None:
+    """Keep one thread for all later exceptions. A user's own process must be left without one."""
+    _threads.is_reusing = True
+
+
+class _CachedStack(traceback.StackSummary):
+    """A stack that formats each of its frames only once per process."""
+
+    def format_frame_summary(self, frame: traceback.FrameSummary, **options: Any) -> str:
+        span = (frame.lineno, frame.end_lineno, frame.colno, frame.end_colno)
+        key = (frame.filename, frame.name, span, frame.line)
+        if (text := _frame_texts.get(key)) is None:
+            if len(_frame_texts) >= CACHED_FRAMES_MAX:
+                _frame_texts.clear()
+            text = _frame_texts[key] = super().format_frame_summary(frame, **options)
+        return text
+
+
+_frame_texts: dict[object, str] = {}
+
+
+def _use_cached_stacks(report: traceback.TracebackException) -> None:
+    """Replace the stacks of an exception, its causes and the members of its groups."""
+    reports = [report]
+    for part in reports:
+        part.stack = _CachedStack(part.stack)
+        reports += filter(None, (part.__cause__, part.__context__, *(part.exceptions or ())))
 
 
 def _format_message(error: BaseException) -> str:
@@ -110,9 +181,11 @@ def _format_traceback(error: BaseException) -> str:
     try:
         _shorten_chain(error)
         add_setup_hint(error)
-        return "".join(
-            traceback.format_exception(type(error), error, trace, limit=-FRAMES_MAX)
-        ).rstrip()
+        report = traceback.TracebackException(
+            type(error), error, trace, limit=-FRAMES_MAX, compact=True
+        )
+        _use_cached_stacks(report)
+        return "".join(report.format()).rstrip()
     except BaseException:  # noqa: BLE001 - user code may raise anything
         opening = "Traceback (most recent call last):\n"
         frames = traceback.format_tb(trace, limit=-FRAMES_MAX)
