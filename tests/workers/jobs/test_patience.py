@@ -185,3 +185,21 @@ def test_a_newer_debounced_call_supersedes_a_retry():
         assert older.status().state is State.CANCELLED
         assert "superseded" in older.status().ending.cause
     assert written == [2]
+
+
+@pytest.mark.parametrize(("outage_minutes", "sent_minutes"), [(40, [54, 60]), (57, [60])])
+def test_the_last_retry_of_a_run_comes_well_before_the_next_run(outage_minutes, sent_minutes):
+    app = App()
+    sent = []
+
+    @app.periodic("0 * * * *")
+    @app.job
+    def send_status() -> None:
+        if (minute := kit.now_unix_ms // 60_000 - start_minute) < outage_minutes:
+            raise ConnectionError("it is down")
+        sent.append(minute)
+
+    with Kit(app, start="2026-03-02T08:59:00Z", check_failures=False) as kit:
+        start_minute = kit.now_unix_ms // 60_000 + 1
+        kit.advance(minutes=90)
+    assert sent == sent_minutes

@@ -463,12 +463,15 @@ def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap
 def _patience_end_unix_ms(schedule: Schedule, interval: Interval, now_unix_ms: int) -> int:
     """Return when the default retries of a run's job end; 0 if they take their usual time.
 
-    They end at the next scheduled time, so that one bad run does not block the following ones,
-    unless each time must have its own run. A schedule that drops late runs also drops late retries.
+    They end before the next scheduled time, so that one bad run does not block the following ones,
+    unless each time must have its own run. The last tenth of the time has no retry, because the
+    next run would repeat its effect. A schedule that drops late runs also drops late retries.
     """
     if not schedule.job.backoff.patient or schedule.owes_all:
         return 0
-    ends = [] if interval.is_for_the_past else [next_due(schedule.rule, now_unix_ms)]
+    ends = []
+    if not interval.is_for_the_past and (next_unix_ms := next_due(schedule.rule, now_unix_ms)):
+        ends.append(next_unix_ms - (next_unix_ms - now_unix_ms) // 10)
     if not schedule.runs_however_late:
         start_unix_ms = now_unix_ms if interval.is_requested else interval.due_unix_ms
         ends.append(start_unix_ms + schedule.jitter_ms + schedule.catch_up_ms)

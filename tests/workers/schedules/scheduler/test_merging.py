@@ -484,7 +484,7 @@ def test_catch_up_settings_are_applied_or_refused():
 @pytest.mark.parametrize(
     ("cron", "settings", "end"),
     [
-        ("0 1-23 * * *", {"overlap": "queue"}, "02:00"),
+        ("0 1-23 * * *", {"overlap": "queue"}, "01:54"),
         ("0 1 * * *", {}, "07:00"),
         ("0 1 * * *", {"overlap": "skip"}, "02:00"),
         ("0 1 * * *", {"expires_after": "20m"}, "01:20"),
