@@ -376,6 +376,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         is_bug: whether the error indicates a bug, so that waiting does not help.
         error_class: the path of the exception's class, if its function reports that.
         is_deliberate: whether the application has failed on purpose; see `flows.replay.failures`.
+        encoded_headline: the short form of `cause`, if that is encoded.
     """
 
     run: int
@@ -397,6 +398,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     is_bug: bool = False
     is_deliberate: bool = False
     error_class: str = ""
+    encoded_headline: str = ""
 
 
 class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):

@@ -91,6 +91,8 @@ class Execution:
     tail: PagedTail = field(factory=PagedTail)
     tell_rss: bool = False
     started_s: float = field(factory=time.perf_counter)
+    raised_s: float = 0.0
+    """When the function raised. Describing its error does not count as run time."""
     soft_limited: bool = False
     is_awaited: bool = False
     """Whether it runs in the event loop and can therefore be cancelled."""
@@ -176,6 +178,7 @@ class Execution:
 
     def raised(self, error: BaseException) -> Outcome:
         """Return the outcome of a function that raised, even if the exception's own code fails."""
+        self.raised_s = time.perf_counter()
         self._close()
         try:
             return self._outcome_for_error(error)
@@ -284,13 +287,16 @@ class Execution:
             detail: the text after them, which may contain data of the job.
             error: the exception that `detail` describes.
         """
+        encoded_headline = ""
         if detail and (codecs := self._output_codecs):
             text = sendable(_shorten_cause(detail))
-            cause += (
-                codecs.encode_error(self.job.name, text, error)
-                if error
-                else self._encode_output(text)
-            )
+            if error:
+                encoded = codecs.encode_error(self.job.name, text, error)
+                line = codecs.encode_headline(self.job.name, text, encoded)
+                encoded_headline = line and cause + line
+            else:
+                encoded = self._encode_output(text)
+            cause += encoded
         else:
             cause = sendable(_shorten_cause(cause + detail))
         return Failed(
@@ -306,6 +312,7 @@ class Execution:
             is_lost,
             reported_by=frozenset(self.context.reported_by),
             error_class=sendable(self.context.error_class),
+            encoded_headline=encoded_headline,
         )
 
     def put_off(self, after_ms: int) -> Snoozed:
@@ -337,7 +344,7 @@ class Execution:
         self.tail.close()
 
     def _took_us(self) -> int:
-        return math.ceil(1e6 * (time.perf_counter() - self.started_s))
+        return math.ceil(1e6 * ((self.raised_s or time.perf_counter()) - self.started_s))
 
     def _rss_bytes(self) -> int:
         return rss_bytes() if self.tell_rss else 0

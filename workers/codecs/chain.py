@@ -22,6 +22,7 @@ from coord.workers.jobs.fields.encoded import (
     ENCRYPTED,
     MARK,
     SEAL,
+    START,
     describe_codecs,
     describe_encoded_values,
     encoded_text,
@@ -29,8 +30,9 @@ from coord.workers.jobs.fields.encoded import (
     is_marked,
     marks_of,
 )
+from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.fleet.space_rules import SpaceRules
-from coord.workers.jobs.job import Attempt, JobOutcome, is_json, own_args
+from coord.workers.jobs.job import HEADLINE_CHARS_MAX, Attempt, JobOutcome, is_json, own_args
 
 RESULT = "the result"
 OUTPUT = "the output"
@@ -237,6 +239,14 @@ class Codecs:
         if not is_encoded(encoded):
             return encoded
         return outline_of(error, text, self.fingerprint) + encoded
+
+    def encode_headline(self, job: str, text: str, encoded_error: str) -> str:
+        """Return a short form of `encode_error`'s result for `text`; "" if that is not encoded."""
+        outline, start, _ = encoded_error.partition(START)
+        if not start:
+            return ""
+        line = str(self.encode(job, OUTPUT, headline(text)[:HEADLINE_CHARS_MAX]))
+        return outline + line if is_encoded(line) else line
 
     def encode_progress(self, message: str) -> str:
         """Encode a progress message, if the codecs cover output."""

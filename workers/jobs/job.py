@@ -8,7 +8,7 @@ import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Annotated, Any, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -16,10 +16,14 @@ from msgspec.structs import replace
 from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.bad_arguments import not_kept
+from coord.workers.jobs.fields.encoded import START as ENCODED_START
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.fields.private_fields import public_fields, without_private
 from coord.workers.jobs.fields.stage_note import StageNote
+from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.fields.tracebacks import headline, is_same_error
 from coord.workers.jobs.fields.type_notes import NOTE_HEADER, as_input_headers, notes_in_headers
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
@@ -28,7 +32,8 @@ PRIORITY_MAX = 9
 PRIORITY_DEFAULT = 4
 _ITEM = re.compile(r"[0-9][0-7][0-9a-f]{19}")  # revisions have 63 bits
 ROW_ID_FORM = re.compile("[0-9a-f]{32}")
-HISTORY_MAX = 10  # attempts stored in full; older ones are only counted
+HISTORY_MAX = 10  # attempts that are stored; older ones are only counted
+HEADLINE_CHARS_MAX = 1000  # of an attempt whose traceback is dropped
 HISTORY_LOG_CHARS_MAX = 256 * 1024  # of all those; ten logs of the default size fit
 ARGS_KEPT_BYTES_MAX = 16 * 1024  # in an outcome, which stays in the memory of every member
 RESULT_BYTES_MAX = VALUE_BYTES_MAX - 1024  # the rest is for the names and times in its outcome
@@ -195,6 +200,33 @@ class Attempt(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     log: str = ""
     cause_code: str = ""
     _error_class: str = ""  # the path, for a Django task
+    # Replaces an encoded `cause` that is shortened, because the worker cannot decode that.
+    _encoded_headline: Annotated[str, Since(9, is_optional=True)] = ""
+
+
+def without_repeats(history: Iterable[Attempt], cause: str) -> tuple[Attempt, ...]:
+    """Return a history in which the attempts whose error `cause` repeats have only its headline."""
+    return tuple(
+        _with_headline(attempt)
+        if "\n" in attempt.cause and is_same_error(attempt.cause, cause)
+        else attempt
+        for attempt in history
+    )
+
+
+def without_tracebacks(history: Iterable[Attempt]) -> tuple[Attempt, ...]:
+    """Return a history with only the headlines of its errors."""
+    return tuple(map(_with_headline, history))
+
+
+def _with_headline(attempt: Attempt) -> Attempt:
+    if attempt._encoded_headline:
+        return replace(attempt, cause=attempt._encoded_headline, _encoded_headline="")
+    if "\n" not in attempt.cause or ENCODED_START in attempt.cause:
+        return attempt
+    line = headline(attempt.cause)[:HEADLINE_CHARS_MAX]
+    code = cause_codes.code_to_store(line, cause_codes.code_of(attempt))
+    return replace(attempt, cause=line, cause_code=code)
 
 
 class JournalLine(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -233,7 +265,8 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         tries, lost, lost_at, was_lost, started_claim, started_in_company, crashes: the count of
             its attempts; `JobStatus.attempt` tells the number.
         snoozes: how often it asked to be run later.
-        history: the last failed or interrupted attempts, oldest first.
+        history: the last failed or interrupted attempts, oldest first. Of an error that a later
+            attempt has repeated, only the headline is kept.
         checked: whether its arguments match the function as known to the program that enqueued it.
         total_limit_ms: the time from its first start until it fails permanently; 0 for no limit.
         started_unix_ms: its first start, once that run is over; else 0.
@@ -359,7 +392,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
 
     def with_run(self, run: Attempt) -> Job:
         """Return a copy with an additional history entry, without counting an attempt."""
-        history = [*self.history, run][-HISTORY_MAX:]
+        history = [*without_repeats(self.history[1 - HISTORY_MAX :], run.cause), run]
         log_chars = sum(len(attempt.log) for attempt in history)
         for index, older_attempt in enumerate(history[:-1]):
             # Drop whole logs, because an encoded log cannot be truncated.
@@ -402,7 +435,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
             the worker.
         tags: the tags of the job.
         log: the end of the last attempt's output.
-        history: the earlier attempts; see Job.
+        history: the earlier attempts; see Job. After a success, their errors are only headlines.
         args: the arguments as JSON values, shortened if they exceed ARGS_KEPT_BYTES_MAX. None if
             the result is too large to store them, or if the whole job is kept, as for a dead job.
         limits, group, snoozes: see Job; stored with the arguments.

@@ -29,7 +29,16 @@ from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.encoded import end_of_text
 from coord.workers.jobs.fields.tracebacks import with_last_error
 from coord.workers.jobs.fleet.functions import RELEASED, Wanted
-from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome, decode_job, encode_job
+from coord.workers.jobs.job import (
+    Attempt,
+    Job,
+    JobId,
+    JobOutcome,
+    decode_job,
+    encode_job,
+    without_repeats,
+    without_tracebacks,
+)
 from coord.workers.jobs.job import wait_ms as wait_ms
 from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.lifecycle.attempts import LOST as LOST
@@ -547,8 +556,9 @@ def decide_next_step(
             else cause_codes.OTHER
         )
         attempt = _build_failed_attempt(held, cause, worker, now_unix_ms, outcome.log, code)
-        if outcome.error_class:
-            attempt = msgspec.structs.replace(attempt, _error_class=outcome.error_class)
+        attempt = msgspec.structs.replace(
+            attempt, _error_class=outcome.error_class, _encoded_headline=outcome.encoded_headline
+        )
         if not held.stop.is_overdue and (
             not outcome.again or held.attempt >= held.job.attempts_max
         ):
@@ -717,10 +727,12 @@ def _build_outcome(
     if state is _DEAD and (warning := _undo_warning(held)):
         log = f"{log}\n{warning}".lstrip("\n")
     attempt = held.attempt if held.started_unix_ms or state is _DEAD else 0
+    if history := job.history:
+        history = without_tracebacks(history) if state is _DONE else without_repeats(history, cause)
     # By position, which takes half as long.
     return JobOutcome(
         state, job.name, held.kv.create_revision, attempt, worker, result, result_msgpack, cause,
-        job.created_unix_ms, held.started_unix_ms, now_unix_ms, job.tags, log, job.history,
+        job.created_unix_ms, held.started_unix_ms, now_unix_ms, job.tags, log, history,
         journal=() if held.flow is None else held.flow.left.lines,
     )  # fmt: skip
 

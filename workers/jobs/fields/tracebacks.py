@@ -13,6 +13,7 @@ _LAST_ERROR = "The last attempt failed with:"
 _GROUP = "  + Exception Group Traceback"
 _GROUP_MARGIN = "  | "
 _FRAME = re.compile(r'^  File "(?:.*[/\\])?(.*)", line \d+, in (.+)(?:\n    (.+))?', re.MULTILINE)
+_LOCATION = re.compile(r'File ".*|\(hidden statement \w+')  # the latter is in encoded errors
 _TERMINAL_CODE = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 
 
@@ -82,6 +83,19 @@ def origin(cause: str) -> str:
         return ""
     file, function, statement = frames[-1]
     return f"{file}, in {function}: {statement}".removesuffix(": ")
+
+
+def is_same_error(cause: str, other: str) -> bool:
+    """Tell whether two causes are equal, or have the same frames and exception class.
+
+    Their messages may differ, because those often contain an address or the ID of a request.
+    """
+    if cause == other:
+        return True
+    frames = _LOCATION.findall(cause)
+    if not frames or frames != _LOCATION.findall(other):
+        return False
+    return headline(cause).partition(":")[0] == headline(other).partition(":")[0]
 
 
 def _is_traceback_start(line: str) -> bool:

@@ -4,15 +4,18 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.secret_patterns import hide_secrets
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import HISTORY_MAX, Job, JobId, decode_job
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.error_kinds import TEXT_CHARS_MAX, kind_of, last_failure
+from coord.workers.jobs.lifecycle.error_kinds import (
+    TEXT_CHARS_MAX,
+    kind_of,
+    kind_of_error,
+    last_failure,
+)
 from coord.workers.jobs.queries.error_groups import ErrorGroup, jobs_of
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
@@ -56,7 +59,9 @@ def _first_failure(job: Job) -> FirstFailure:
         return FirstFailure(last.ended_unix_ms, is_exact=last.number <= 1)
     kind = kind_of(job)
     for attempt in job.history:
-        if attempt.cause == last.cause or kind_of(replace(job, history=(attempt,))) == kind:
+        earlier_kind = kind_of_error(job.name, attempt.cause)
+        # An attempt whose error was repeated has only its headline, and therefore no origin.
+        if earlier_kind.text == kind.text and earlier_kind.origin in ("", kind.origin):
             if attempt is job.history[0] and len(job.history) == HISTORY_MAX and attempt.number > 1:
                 # The history has lost the first attempts, which probably had the same error.
                 return FirstFailure(job.started_unix_ms or attempt.ended_unix_ms, is_exact=False)
