@@ -256,14 +256,19 @@ class Kit(_Common):
         minutes: float = 0,
         seconds: float = 0,
         ms: int = 0,
+        workers: bool = True,
     ) -> None:
         """Advance the clock, and process the retries, schedules and leases that become due.
 
+        With `workers=False`, the time passes while no worker is running. The next call that runs
+        jobs finds the overdue work, as the first worker after an outage does.
+
         Raises:
             StillRunning: as for `run`.
+            Misuse: the time is negative, or a job has passed `workers=False`.
         """
         by_ms = _sum_to_ms(by=by, days=days, hours=hours, minutes=minutes, seconds=seconds, ms=ms)
-        self._driver.drive(self._world.advance(by_ms))
+        self._driver.drive(self._world.advance(by_ms, has_worker=workers))
 
     def jobs(self, queue: str | None = None, state: State | None = None) -> list[JobStatus]:
         """Return all known jobs, or those of one queue or state."""
@@ -371,15 +376,19 @@ class AsyncKit(_Common):
         minutes: float = 0,
         seconds: float = 0,
         ms: int = 0,
+        workers: bool = True,
     ) -> None:
         """Advance the clock, and process the retries, schedules and leases that become due.
 
+        With `workers=False`, the time passes while no worker is running. The next call that runs
+        jobs finds the overdue work, as the first worker after an outage does.
+
         Raises:
             StillRunning: as for `run`.
+            Misuse: the time is negative, or a job has passed `workers=False`.
         """
-        await self._world.advance(
-            _sum_to_ms(by=by, days=days, hours=hours, minutes=minutes, seconds=seconds, ms=ms)
-        )
+        by_ms = _sum_to_ms(by=by, days=days, hours=hours, minutes=minutes, seconds=seconds, ms=ms)
+        await self._world.advance(by_ms, has_worker=workers)
 
     async def jobs(self, queue: str | None = None, state: State | None = None) -> list[JobStatus]:
         """Return all known jobs, or those of one queue or state."""

@@ -132,10 +132,13 @@ class KitWorld:
         async with self._run_worker():
             await self._run_until_idle(self.nested)
 
-    async def advance(self, by_ms: int) -> None:
+    async def advance(self, by_ms: int, *, has_worker: bool = True) -> None:
         """Let time pass; see `Kit.advance`."""
         if by_ms < 0:
             raise Misuse("the clock cannot move backwards")
+        if not has_worker:
+            await self._advance_without_worker(by_ms)
+            return
         depth = self.nested
         self._test_activity.set()
         async with self._run_worker():
@@ -233,6 +236,16 @@ class KitWorld:
     def close(self) -> None:
         """Refuse all further requests."""
         self.client.is_closed = True
+
+    async def _advance_without_worker(self, by_ms: int) -> None:
+        if self.nested or current_job() is not None:
+            raise Misuse("a job cannot call advance(workers=False), because a worker is running it")
+        await self.outboxes.take()  # relays do not depend on workers
+        while self._run_over is not None:  # another task is running the kit
+            await asyncio.wait((self._run_over,))
+        self.cluster.advance(by=by_ms / 1000)
+        self.timer.advance(by_ms)
+        self._test_activity.set()
 
     @asynccontextmanager
     async def _run_worker(self) -> AsyncIterator[None]:

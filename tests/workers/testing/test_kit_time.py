@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from coord.errors import Misuse
-from coord.workers import Context, State, Unique
+from coord.workers import App, Context, State, Unique
 from coord.workers.gates.conditions import Signal
 from coord.workers.jobs.job import Job
 from coord.workers.limits.rule import Rule
@@ -120,3 +120,33 @@ def test_the_start_can_be_a_datetime(shop: Shop, text: str) -> None:
 def test_a_start_of_another_type_says_what_to_pass(shop: Shop, start) -> None:
     with pytest.raises(Misuse, match=f"start={start}: pass a datetime"):
         Kit(shop.app, start=start)
+
+
+def test_time_can_pass_without_a_worker():
+    app = App()
+    started = []
+
+    @app.job
+    def remind() -> None:
+        started.append(kit.now_unix_ms)
+
+    with Kit(app) as kit:
+        start_unix_ms = kit.now_unix_ms
+        remind.enqueue()
+        remind.options(delay="1h").enqueue()
+        kit.advance(days=3, workers=False)
+        assert started == []
+        kit.run()
+    assert started == [start_unix_ms + 3 * 86_400_000] * 2
+
+
+def test_a_job_cannot_let_time_pass_without_a_worker():
+    app = App()
+
+    @app.job
+    def wait() -> None:
+        with pytest.raises(Misuse, match="a worker is running it"):
+            kit.advance(hours=1, workers=False)
+
+    with Kit(app) as kit:
+        wait.enqueue().result()
