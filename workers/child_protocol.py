@@ -79,6 +79,8 @@ class RunJob(msgspec.Struct, frozen=True, array_like=True, tag=2):
     members: tuple[RunJob, ...] = ()
     claim_token: int = 0
     rules: SpaceRules | None = None
+    is_key_expired: bool = False
+    """Whether the attempt must stop if it reads its idempotency key; see `unanswered`."""
 
     def includes(self, run: int) -> bool:
         """Tell whether a number is that of this run, or of one of its members."""
@@ -377,6 +379,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         error_class: the path of the exception's class, if its function reports that.
         is_deliberate: whether the application has failed on purpose; see `flows.replay.failures`.
         encoded_headline: the short form of `cause`, if that is encoded.
+        is_unanswered: whether a request with the job's idempotency key may have got no answer.
     """
 
     run: int
@@ -399,6 +402,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     is_deliberate: bool = False
     error_class: str = ""
     encoded_headline: str = ""
+    is_unanswered: bool = False
 
 
 class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):
@@ -420,6 +424,10 @@ class Stopped(msgspec.Struct, frozen=True, array_like=True, tag=19):
     run: int
     took_us: int
     log: str = ""
+    is_unanswered: bool = False
+    """See `Failed`."""
+    is_key_expired: bool = False
+    """Whether it has stopped because it must not use its idempotency key."""
     rss_bytes: int = 0
 
 

@@ -22,6 +22,7 @@ from coord.workers.jobs.calls.order import (
 from coord.workers.jobs.fields.names import ORDER_LIMITS
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle import unanswered
 from coord.workers.jobs.lifecycle.durable import FlowKeys, decode_suspension
 from coord.workers.jobs.lifecycle.error_kinds import is_retrying, is_scheduled_retry
 from coord.workers.jobs.operations.spawns import is_pending
@@ -120,6 +121,11 @@ def _explain_delay(job_space: JobSpace, job: Job) -> Reason:
     due = job.due_unix_ms
     until = f"{time_text(due)}, now {time_text(now_unix_ms)}"
     signals = f"the signal {' or '.join(job.signals)}" if job.signals else ""
+    if unanswered.needs_person(job):
+        return Reason("fix", f"it waits for a person: {unanswered.CAUSE}")
+    if turn := job._current_turn:
+        text = f"its retry became due at {time_text(turn.due_unix_ms)}"
+        return Reason("worker", f"it waits for the jobs that were in its queue when {text}")
     if due == UNIX_MS_MAX:
         text = f"{signals or 'a signal or for other jobs'}, without a time limit"
     elif is_retrying(job) and not signals:

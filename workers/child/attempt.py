@@ -18,13 +18,20 @@ from coord.workers.child.exception_text import (
     message_of,
     traceback_of,
 )
-from coord.workers.child.job_context import MESSAGE_CHARS_MAX, CancelFlag, JobContext, Send
+from coord.workers.child.job_context import (
+    MESSAGE_CHARS_MAX,
+    CancelFlag,
+    JobContext,
+    KeyExpired,
+    Send,
+)
 from coord.workers.child.job_functions import Functions, JobFunction
 from coord.workers.child.paged_log import PagedTail, PageTarget
 from coord.workers.child.process import end_copy, rss_bytes
 from coord.workers.child.result_encoding import BadResult as BadResult
 from coord.workers.child.result_encoding import encode_or_paginate, fitting_note
 from coord.workers.child.result_encoding import encode_result as encode_result
+from coord.workers.child.unanswered_requests import is_unanswered
 from coord.workers.child_protocol import (
     LOG_BYTES_MAX,
     SNOOZE_LOG_CHARS_MAX,
@@ -139,7 +146,7 @@ class Execution:
 
     def finished(self, result: object) -> Outcome:
         """Return the outcome of a function that returned."""
-        if self._may_be_cut_short():
+        if self._may_be_cut_short() or self.context.was_key_refused:
             return self.raised(WorkerStopping())
         self._close()
         try:
@@ -180,8 +187,13 @@ class Execution:
         """Return the outcome of a function that raised, even if the exception's own code fails."""
         self.raised_s = time.perf_counter()
         self._close()
+        # In a batch, the error also ends the jobs whose own keys are valid.
+        if (is_refused := self.context.was_key_refused) or isinstance(error, KeyExpired):
+            return Stopped(
+                self.run.run, self._took_us(), self._finish_log(), is_key_expired=is_refused
+            )
         try:
-            return self._outcome_for_error(error)
+            return self._with_unanswered(self._outcome_for_error(error), error)
         except NoAnswer:
             cause = f"{kind_of(error)}, whose text took more than {ANSWER_S:g} s"
             return self.failed(cause, replace=True)
@@ -240,6 +252,13 @@ class Execution:
         return self._classified(
             self.failed(cause, traceback_of(error), error, again=can_retry), error
         )
+
+    def _with_unanswered(self, outcome: Outcome, error: BaseException) -> Outcome:
+        """Add to an outcome whether a request with the job's key may have got no answer."""
+        if not (self.context.has_used_key and isinstance(outcome, Failed | Stopped)):
+            return outcome
+        is_cut_off = self.soft_limited or self.interruption is not None
+        return msgspec.structs.replace(outcome, is_unanswered=is_cut_off or is_unanswered(error))
 
     def _classified(self, failure: Failed, error: BaseException) -> Failed:
         """Add to a failure whether its error is a bug, or deliberate."""

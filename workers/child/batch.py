@@ -313,7 +313,7 @@ class BatchExecution(Execution):
             attempt.context.cancelled.was_seen = was_seen
             attempt.context.stopping = stopping or attempt.context.stopping
             attempt.context.close()
-            if member.has_ended:
+            if member.has_ended or attempt.context.was_key_refused:
                 outcomes.append(member.outcome())
                 self._send(outcomes[-1])
         self.member_outcomes = outcomes

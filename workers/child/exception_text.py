@@ -101,6 +101,7 @@ class _TextThreads:
 
     def call(self, format_text: Callable[[], str]) -> str:
         """Return `format_text()`; raise `NoAnswer` after ANSWER_S."""
+        thread = None
         try:
             inbox = self._idle.pop()
         except IndexError:
@@ -112,8 +113,6 @@ class _TextThreads:
                 thread.start()
             except RuntimeError:  # no thread can be started, such as when memory is short
                 return format_text()
-        else:
-            thread = None
         answer: queue.SimpleQueue[str] = queue.SimpleQueue()
         inbox.put((format_text, answer))
         try:
@@ -146,7 +145,8 @@ def reuse_thread() -> None:
 class _CachedStack(traceback.StackSummary):
     """A stack that formats each of its frames only once per process."""
 
-    def format_frame_summary(self, frame: traceback.FrameSummary, **options: Any) -> str:
+    def format_frame_summary(self, frame_summary: traceback.FrameSummary, **options: Any) -> str:
+        frame = frame_summary
         span = (frame.lineno, frame.end_lineno, frame.colno, frame.end_colno)
         key = (frame.filename, frame.name, span, frame.line)
         if (text := _frame_texts.get(key)) is None:

@@ -45,6 +45,7 @@ from coord.workers.jobs.fields.headers import trace_id_of
 from coord.workers.jobs.job import (
     Job,
 )
+from coord.workers.jobs.lifecycle import unanswered
 from coord.workers.jobs.lifecycle.durable import origins_under
 from coord.workers.jobs.lifecycle.run_jobs import run_key_of
 from coord.workers.pipelines.spawns import joined
@@ -176,6 +177,10 @@ class FlowLink:
             self._answered.set()
 
 
+class KeyExpired(WorkerStopping):
+    """Stops an attempt that must not use its idempotency key. `except Exception` lets it pass."""
+
+
 class JobContext:
     """The context of one attempt.
 
@@ -193,6 +198,8 @@ class JobContext:
         spawned: the jobs that it has spawned; None before the first.
         pipe: set by runners that have no other thread to receive answers.
         job, claim_token, is_called_off, is_resumed, result_note, has_read_key: see Running.
+        has_used_key: whether it has tried to read its idempotency key.
+        is_key_expired: see RunJob.
         data_version: the hash of its calls of `ctx.data_version`; empty without any.
         error_class: the path of the class of its exception; set by a framework that needs it.
         is_overdue: whether it was interrupted at its total limit.
@@ -207,6 +214,7 @@ class JobContext:
     cancel_reason = ""
     data_version = b""
     has_read_key = False
+    has_used_key = False
     result_note = ""
     error_class = ""
     no_retry_for: tuple[type[BaseException], ...] = ()
@@ -219,6 +227,7 @@ class JobContext:
         self.queue = run.id.partition(":")[0]
         self.attempt = run.attempt
         self.claim_token = run.claim_token
+        self.is_key_expired = run.is_key_expired
         self.tags = job.tags
         self.deadline_unix_ms = 0
         if job.hard_limit_ms or job.total_limit_ms:
@@ -240,6 +249,17 @@ class JobContext:
     @lazy
     def _reports(self) -> Reports:
         return Reports(self._run, self._send)
+
+    def use_key(self) -> None:
+        """Note that the job reads its idempotency key; raise `KeyExpired` if it must not."""
+        self.has_used_key = True
+        if self.is_key_expired:
+            raise KeyExpired(unanswered.CAUSE)
+
+    @property
+    def was_key_refused(self) -> bool:
+        """Whether `use_key` has raised, even if the job has caught that."""
+        return self.is_key_expired and self.has_used_key
 
     def report_start(self) -> None:
         """Tell the worker that the job starts now, if a rate limit counts its start."""

@@ -12,6 +12,7 @@ Stalled work:
   backlog           decides whether pending work is stalled (no I/O)
   waiting_backlogs  reads the jobs that are ready, parked or behind a gate
   started_backlogs  reads the jobs that run, keep failing or snooze
+  due_retries       counts the retries that are ready or parked
   run_backlogs      reads the pending work of schedules, pipelines and the steward
   celery_backlogs   reads the queues of Celery
   declared_waits    finds the parked jobs whose wait is intended

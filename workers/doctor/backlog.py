@@ -15,6 +15,7 @@ When pending work is overdue:
 - A job or step that is retried for the default six hours: at its fifth failure.
 - A function whose jobs or steps all fail: ten minutes after the first failure that follows its last
   success, if attempts were still failing five minutes after that failure.
+- Retries that are parked behind a limit: after ten minutes, unless their function has succeeded.
 - A job that retries while others of its function succeed: after its `retry_for`, or a day if that
   is longer. Sooner if failing jobs pile up, or none has succeeded for an hour.
 - A job that snoozes: after three days and ten snoozes, unless it has a checkpoint, a report of

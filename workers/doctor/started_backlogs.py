@@ -13,12 +13,19 @@ from coord.workers.doctor.backlog import (
     Backlog,
     is_progressing,
 )
+from coord.workers.doctor.due_retries import DueRetries, read_due_retries
 from coord.workers.doctor.successes import Successes
+from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle import attempts, retry_time
-from coord.workers.jobs.lifecycle.error_kinds import TEXT_CHARS_MAX, is_retrying, last_failure
+from coord.workers.jobs.lifecycle import attempts, retry_time, unanswered
+from coord.workers.jobs.lifecycle.error_kinds import (
+    TEXT_CHARS_MAX,
+    is_retrying,
+    kind_of,
+    last_failure,
+)
 from coord.workers.jobs.queries.error_groups import find_longest_retrying
 from coord.workers.jobs.states import State
 from coord.workers.overview.values import Overview
@@ -61,13 +68,25 @@ async def read_started_backlogs(
     recovered = {job_id for _, job_id, current_job in running if is_progressing(current_job, now)}
     failing = defaultdict[tuple[str, str], dict[JobId, Job]](dict)
     for job_id, job in jobs.items():
-        if is_retrying(job) and job_id not in recovered:
+        if is_retrying(job) and job_id not in recovered and not unanswered.needs_person(job):
             failing[job_id.queue, job.name][job_id] = job
+    # The error index counts only the retries that are not due yet.
+    due_retries = defaultdict(DueRetries, await read_due_retries(job_space, overview))
+    for job_id in {job_id for _, job_id, _ in running} - {*retrying}:
+        if (job := jobs.get(job_id)) and job_id in failing.get((job_id.queue, job.name), ()):
+            due_retries[job_id.queue, job.name].count += 1
+    for function, retries in due_retries.items():
+        failing[function] |= retries.sample
     await successes.read(HOUR_MS if failing else 0)
     backlogs = [
         backlog
-        for sample in failing.values()
-        if (backlog := _build_failing_backlog(sample, overview, successes))
+        for function, sample in failing.items()
+        if (backlog := _build_failing_backlog(sample, due_retries[function], overview, successes))
+    ]
+    backlogs += [
+        _build_unanswered_backlog(job_id, job, overview)
+        for job_id in retrying
+        if (job := jobs.get(job_id)) and unanswered.needs_person(job)
     ]
     backlogs += await _read_snoozing_backlogs(job_space, overview, successes)
     waiting_queues = {
@@ -148,7 +167,7 @@ def _failing_ms(job: Job) -> int:
 
 
 def _build_failing_backlog(
-    sample: dict[JobId, Job], overview: Overview, successes: Successes
+    sample: dict[JobId, Job], due: DueRetries, overview: Overview, successes: Successes
 ) -> Backlog | None:
     """Return the backlog of a function that keeps failing; None if it is too early to tell.
 
@@ -160,8 +179,8 @@ def _build_failing_backlog(
     job = sample[job_id]
     queue = job_id.queue
     groups = [group for group in overview.errors if (group.queue, group.name) == (queue, job.name)]
-    count = max(1, sum(group.retrying for group in groups))
-    jobs_text = f"{count} jobs of {job.name} have" if count > 1 else f"1 job of {job.name} has"
+    count = max(1, due.count + sum(group.retrying for group in groups))
+    jobs_text = "about " * due.is_estimate + _jobs_text(count, job.name)
     backlog = Backlog(
         Subject("queue", queue), "waiting", f"{jobs_text} kept failing", starts[job_id],
         count=count, remedy=see(f"job show {job_id}"), scope=f"{job.name}/failing",
@@ -182,6 +201,16 @@ def _build_failing_backlog(
         if retry_time.is_beyond_plain_attempts(other, last_failure(other).number):
             remedy = see(f"job show {job_id}")
             return evolve(backlog, patience_ms=0, remedy=remedy, is_held=True)
+    # These jobs cannot fail again, because their failures have used up their limit.
+    last_success = successes.last.get(job.name)
+    if any(
+        last_failure(other).ended_unix_ms > (last_success.unix_ms if last_success else 0)
+        and not all(limit.startswith(BUILT_IN_LIMITS) for limit in other.limits)
+        and now - other.due_unix_ms >= PATIENCE_MS
+        for other in due.parked
+    ):
+        why = "none has succeeded since, and their retries wait for a limit"
+        return evolve(backlog, why=why, is_held=True)
     if _failing_ms(job) < PATIENCE_MS:
         return None
     age_ms = max(1, now - backlog.since_unix_ms)
@@ -190,6 +219,22 @@ def _build_failing_backlog(
         return backlog
     success_rate = successes.rate(queue, job.name, min(age_ms, HOUR_MS), HOUR_MS)
     return evolve(backlog, done=success_rate, added=count / age_ms if success_rate else 0.0)
+
+
+def _build_unanswered_backlog(job_id: JobId, job: Job, overview: Overview) -> Backlog:
+    """Return the backlog of a function's jobs that must not repeat a request by themselves."""
+    group_id = f"{job_id.queue}:{kind_of(job).hash}"
+    count = max(1, sum(group.retrying for group in overview.errors if group.id == group_id))
+    return Backlog(
+        Subject("queue", job_id.queue), "waiting",
+        f"{_jobs_text(count, job.name)} waited for a person", last_failure(job).ended_unix_ms, 0,
+        count=count, why=unanswered.CAUSE, remedy=see(f"job show {job_id}"),
+        scope=f"{job.name}/unanswered",
+    )  # fmt: skip
+
+
+def _jobs_text(count: int, name: str) -> str:
+    return f"{count} jobs of {name} have" if count > 1 else f"1 job of {name} has"
 
 
 def _build_running_backlog(

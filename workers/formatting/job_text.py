@@ -11,6 +11,7 @@ from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.fields.type_notes import without_notes
 from coord.workers.jobs.job import Job, JobOutcome, own_args, plain_result, plain_value
+from coord.workers.jobs.lifecycle import unanswered
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.queries.status import attempts_of as attempts_of
 from coord.workers.jobs.states import State
@@ -133,6 +134,8 @@ def _describe_state(status: JobStatus) -> str:
         return f"on {status.worker}{cancel_note}"
     if status.job is None:
         return "not a valid job"
+    if status.state is State.LATER and unanswered.needs_person(status.job):
+        return "waits for a person"
     if status.state is State.LATER:
         due_unix_ms = status.job.due_unix_ms
         signals = ", ".join(status.job.signals)

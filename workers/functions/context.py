@@ -211,6 +211,10 @@ class Running(Protocol):
     has_read_key: bool
     """Whether the job has read its idempotency key; set only if its end is recorded."""
 
+    def use_key(self) -> None:
+        """Note that the job reads its idempotency key; raise `WorkerStopping` if it must not."""
+        ...
+
     @property
     def id(self) -> str:
         """The id of the job."""
@@ -406,7 +410,10 @@ class Context:
         Raises:
             NoRetry: another run processes the same period, and the job's stage declares neither
                 `item_key` nor `repeat`. A new key would repeat the effect of that run.
+            WorkerStopping: an attempt timed out or crashed more than a day ago, so a provider may
+                have forgotten the key. The job then waits for a person. Only with default retries.
         """
+        self._running.use_key()
         if (note := self.job._stage_note) is not None:
             if note.refuses_key:
                 raise NoRetry(_explain_refused_key(self.name))

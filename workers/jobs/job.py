@@ -8,7 +8,7 @@ import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from itertools import chain
-from typing import TYPE_CHECKING, Annotated, Any, Self
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -241,6 +241,14 @@ class JournalLine(msgspec.Struct, frozen=True, omit_defaults=True):
     note: str = ""
 
 
+class Turn(NamedTuple):
+    """The place in line of a retry that is due, and waits for earlier jobs; see `retry_turns`."""
+
+    revision: int  # it waits for the jobs that were in line then
+    due_unix_ms: int
+    recheck_unix_ms: int  # the job's `due_unix_ms` meanwhile
+
+
 class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True):
     """A job as enqueued, with its failed attempts.
 
@@ -350,6 +358,8 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     _stage_note: StageNote | None = None
     _spawned_in: str = ""  # a `run_jobs.run_key`
     _resumed_revision: int = 0  # it passes earlier stops
+    _unanswered_unix_ms: Annotated[int, Since(9, is_optional=True)] = 0  # see `unanswered`
+    _turn: Annotated[Turn | None, Since(9, is_optional=True)] = None
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         retry_for: Duration = ALIAS
@@ -378,6 +388,11 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     def is_staged(self) -> bool:
         """Whether the job belongs to a pipeline, which stores the outcomes of its jobs."""
         return self.group.startswith(PIPELINE_GROUPS)
+
+    @property
+    def _current_turn(self) -> Turn | None:
+        """The turn for which a delayed job waits. Any change of its due time ends that wait."""
+        return self._turn if self._turn and self._turn.recheck_unix_ms == self.due_unix_ms else None
 
     @property
     def kept_ms(self) -> int:

@@ -45,6 +45,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/GROUP/ended/ID       a job of the group that has ended          value: JobOutcome
     group/GROUP/kept/ID        one that was cancelled or expired, for replay   value: Job, or none
     group/@error/Q/KIND/STATE/MS/ITEM   a dead or retrying job, by its error   value: ErrorKind
+    group/@turn/LINE/AHEAD/ITEM   a due retry that waits for an earlier job   value: TurnEntry
     group/@run/SCHEDULE/N      how a run of a schedule has ended          value: RunOutcome
     group/@run/SCHEDULE/N/steps   whether durable functions have recorded steps in that run
     group/@run/SCHEDULE/stages    written whenever a stage of one of its runs ends
@@ -427,6 +428,11 @@ class Places:
         It is under the groups prefix, which every role that can change jobs may write.
         """
         return self.groups + b"@error/"
+
+    @property
+    def turns(self) -> bytes:
+        """The prefix of the retries that wait for their turn; see `steward.retry_turns`."""
+        return self.groups + b"@turn/"
 
     @property
     def restarts(self) -> bytes:

@@ -3,6 +3,7 @@
 A custom role may lack access to:
 
 - The error index, which `error_groups` repairs.
+- The entries of retries that wait for their turn, which then wait for their timers.
 - The outcomes of runs, which are then read from their jobs.
 - The index of a run's spawned jobs, whose progress then counts the job as waiting.
 - The event log, while it has no subscribers. With subscribers, the transaction is refused, unless
@@ -87,6 +88,7 @@ async def _drop_optional_ops(
     optional_kinds: tuple[Callable[[TxnOp], bool], ...] = (
         # Updates of the error index.
         lambda op: _has_condition_on(op, places.errors) or _is_write_under(op, places.errors),
+        lambda op: _is_write_under(op, places.turns),
         # The outcome of a scheduled run.
         lambda op: _has_condition_on(op, runs_prefix),
         # Updates of the index of spawned jobs.

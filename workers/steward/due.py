@@ -14,6 +14,7 @@ from itertools import compress
 from attrs import define, frozen
 
 from coord.client import ops
+from coord.client.concurrency.tasks import first_of
 from coord.errors import Misuse
 from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
@@ -30,7 +31,6 @@ from coord.workers.jobs.lifecycle.transitions import (
     drop_due,
     due_unix_ms,
     end_waiting,
-    fall_due,
     forget_unique,
     read_due,
 )
@@ -39,6 +39,7 @@ from coord.workers.jobs.operations.moves import review_record
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 from coord.workers.steward.chore import EarliestDueWatch, Tenure, commit_txns
+from coord.workers.steward.retry_turns import RetryTurns, TurnJudge
 
 ENTRIES_MAX = 256  # entries handled per read
 PAGE_ENTRIES = 1000
@@ -59,9 +60,10 @@ class _Expiring(PendingTxn):
 class DueSteps:
     """Reads the jobs of due entries, and builds a transaction for each entry."""
 
-    def __init__(self, tenure: Tenure, timer: Timer) -> None:
+    def __init__(self, tenure: Tenure, timer: Timer, turns: RetryTurns) -> None:
         self._tenure = tenure
         self._timer = timer
+        self.turns = turns
 
     async def of(self, entries: Sequence[Due]) -> list[PendingTxn]:
         """Build one transaction per entry. All entries must belong to different jobs."""
@@ -77,11 +79,13 @@ class DueSteps:
         keys += [*candidate_keys for candidate_keys in keys_per_entry]
         kvs = iter(await read_keys(self._tenure.client, keys))
         limited_queues = {queue for queue in queues if next(kvs) is not None}
+        judge = TurnJudge(self.turns)
         txns = []
         for due, candidate_keys in zip(entries, keys_per_entry, strict=True):
             existing = [kv for kv in (next(kvs) for _ in candidate_keys) if kv is not None]
             kv = existing[-1] if existing else None
-            txns.append(await self._build_txn(due, kv, limited=due.job.queue in limited_queues))
+            is_limited = due.job.queue in limited_queues
+            txns.append(await self._build_txn(due, kv, judge, limited=is_limited))
         return txns
 
     def _list_candidate_keys(self, due: Due) -> list[bytes]:
@@ -97,7 +101,9 @@ class DueSteps:
             ]
         return []
 
-    async def _build_txn(self, due: Due, kv: KeyValue | None, *, limited: bool) -> PendingTxn:
+    async def _build_txn(
+        self, due: Due, kv: KeyValue | None, judge: TurnJudge, *, limited: bool
+    ) -> PendingTxn:
         """Build the transaction that acts on a due entry, or deletes it if it is obsolete."""
         places = self._tenure.places
         if due.kind is DueKind.FORGET_UNIQUE:
@@ -119,7 +125,7 @@ class DueSteps:
                 return drop_due(places, due, stale=True)
             return await self._build_expiry_txn(due, kv, job)
         try:
-            return fall_due(places, due, kv, job, queue_limited=limited)
+            return await judge.fall_due(due, kv, job, queue_limited=limited)
         except Misuse as error:  # the name of its queue's limit makes the job too large
             log.error("cannot make a delayed job ready", job=str(due.job), error=str(error))
             return drop_due(places, due, stale=True)
@@ -158,10 +164,14 @@ class DueChore:
             prefix,
             lambda kv: _parse_entry_time(tenure.places, kv, self._timer.now_unix_ms()),
         )
-        await watch.run(lambda: self._sweep_forever(tenure, watch))
+        turns = RetryTurns(tenure, self._timer)
+        await turns.load()
+        steps = DueSteps(tenure, self._timer, turns)
+        await first_of(watch.run(lambda: self._sweep_forever(tenure, watch, steps)), turns.run())
 
-    async def _sweep_forever(self, tenure: Tenure, watch: EarliestDueWatch) -> None:
-        steps = DueSteps(tenure, self._timer)
+    async def _sweep_forever(
+        self, tenure: Tenure, watch: EarliestDueWatch, steps: DueSteps
+    ) -> None:
         while True:
             watch.clear()
             sweep = await self._sweep(tenure, steps)
@@ -185,7 +195,7 @@ class DueChore:
                 txns = await self._build_txns(tenure, steps, due)
                 sweep.has_remaining |= len(txns) < len(due)
                 sweep.record(await pending_write)
-                pending_write = asyncio.ensure_future(_commit_and_record_expiries(tenure, txns))
+                pending_write = asyncio.ensure_future(_commit(tenure, steps.turns, txns))
                 if len(due) < len(page.kvs) or not page.more:
                     sweep.next_unix_ms = times[len(due)] if len(due) < len(times) else None
                     sweep.record(await pending_write)
@@ -236,8 +246,10 @@ class _SweepResult:
         self.has_remaining |= not all(successes)
 
 
-async def _commit_and_record_expiries(tenure: Tenure, txns: Sequence[PendingTxn]) -> list[bool]:
+async def _commit(tenure: Tenure, turns: RetryTurns, txns: Sequence[PendingTxn]) -> list[bool]:
+    """Commit transactions, and then note the retries that wait and the jobs that have expired."""
     successes = await commit_txns(tenure, txns)
+    turns.on_committed(compress(txns, successes))
     expiries = Expiries()
     for txn in compress(txns, successes):
         if isinstance(txn, _Expiring):

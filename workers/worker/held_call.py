@@ -80,8 +80,9 @@ class HeldCall(HeldJob):
 def run_of(held: HeldJob) -> RunJob:
     """Return the message that starts a job."""
     return RunJob(
-        held.run, str(held.id), held.attempt, held.kv.value, held.position, (), held.token
-    )
+        held.run, str(held.id), held.attempt, held.kv.value, held.position, (), held.token, None,
+        held.is_key_expired,
+    )  # fmt: skip
 
 
 def jobs_of(held: HeldJob) -> Sequence[HeldJob]:

@@ -40,7 +40,7 @@ from coord.workers.jobs.job import (
     without_tracebacks,
 )
 from coord.workers.jobs.job import wait_ms as wait_ms
-from coord.workers.jobs.lifecycle import attempts, retry_time
+from coord.workers.jobs.lifecycle import attempts, retry_time, unanswered
 from coord.workers.jobs.lifecycle.attempts import LOST as LOST
 from coord.workers.jobs.lifecycle.durable import undo_advice
 from coord.workers.jobs.lifecycle.run_jobs import FanOut
@@ -121,6 +121,7 @@ class HeldJob(msgspec.Struct, eq=False):
         needs_record: whether its start has yet to be recorded before it may happen.
         borrowed_key: the hash of a unique key that it holds until this claim ends; "" for none.
         is_probe: whether it is to show that its function works again; see `circuit_breaker`.
+        is_key_expired: whether it must not use its idempotency key; see `unanswered`.
 
     From ASSIGNED on:
         run: the number of this run in this worker; 0 before.
@@ -175,6 +176,7 @@ class HeldJob(msgspec.Struct, eq=False):
     spawn_pages: SpawnPages | None = None
     cancel_code: str = cause_codes.OTHER
     borrowed_key: str = ""
+    is_key_expired: bool = False
 
     @property
     def phase(self) -> Phase:
@@ -260,6 +262,10 @@ class HeldJob(msgspec.Struct, eq=False):
     def use_as_probe(self) -> None:
         """Let the job run here although its function fails on this worker."""
         self.is_probe = True
+
+    def check_key(self, now_unix_ms: int) -> None:
+        """Note whether an attempt that starts now must stop if it reads its idempotency key."""
+        self.is_key_expired = unanswered.is_key_expired(self.job, now_unix_ms)
 
     def require_record(self) -> None:
         """Hold the job back until its start is recorded, unless it already is."""
@@ -536,6 +542,8 @@ def decide_next_step(
         return _decide_success(held, outcome, worker, now_unix_ms)
     if held.cancel_reason is not None:
         return cancelled(held, worker, now_unix_ms, outcome.log)
+    if isinstance(outcome, Stopped) and outcome.is_key_expired:
+        return _wait_for_person(held, worker, now_unix_ms, outcome.log)
     if isinstance(outcome, Stopped) and not (outcome.took_us or held.may_restart):
         return PutBack()  # its function was not called
     if isinstance(outcome, Stopped) or (held.stop.is_interrupted and isinstance(outcome, Failed)):
@@ -581,6 +589,17 @@ def decide_next_step(
             held, _build_failed_attempt(held, cause, worker, now_unix_ms, outcome.log)
         )
     return decision
+
+
+def _wait_for_person(held: HeldJob, worker: str, now_unix_ms: int, log: str) -> RetryLater:
+    """Delay a job indefinitely, or until its total limit. It gets a new retry period afterwards."""
+    attempts_max = held.attempt + retry_time.CRASHES_MAX
+    held.update_job(
+        msgspec.structs.replace(held.job, attempts_max=attempts_max, retry_until_unix_ms=0)
+    )
+    code = cause_codes.KEY_EXPIRED
+    attempt = _build_failed_attempt(held, unanswered.CAUSE, worker, now_unix_ms, log, code)
+    return RetryLater(attempt, held.job.overdue_unix_ms(held.started_unix_ms) or UNIX_MS_MAX)
 
 
 def _decide_success(held: HeldJob, outcome: Finished, worker: str, now_unix_ms: int) -> End:

@@ -27,6 +27,7 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.flows.recorder import Recorder
 from coord.workers.jobs.interfaces import JobClient
+from coord.workers.jobs.lifecycle import unanswered
 from coord.workers.jobs.lifecycle.transitions import DueKind, due_put
 from coord.workers.jobs.store import JobStore
 from coord.workers.statistics.writer import StatisticsWriter
@@ -277,6 +278,8 @@ class WorkerSession:
         # the meantime.
         for held in await self._pool.terminate("the worker was stopped"):
             held.record_progress()
+            if held.started_unix_ms:
+                held.update_job(unanswered.noted(held.job, context.timer.now_unix_ms()))
             self._settle(held, interrupted(held, self._name, context.timer.now_unix_ms()))
         self._runner.dispatcher.return_backlog()
         with contextlib.suppress(TimeoutError, CoordError):

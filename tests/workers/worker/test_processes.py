@@ -21,7 +21,7 @@ from coord.cli.main import main
 from coord.process.exit_codes import ExitCode
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Flow
-from coord.workers.jobs.job import Job, JobOutcome, decode_outcome, encode_job
+from coord.workers.jobs.job import Backoff, Job, JobOutcome, decode_job, decode_outcome, encode_job
 from coord.workers.jobs.states import State
 from coord.workers.testing.running_worker import result
 from tests.processes import runs
@@ -191,6 +191,21 @@ def test_a_second_signal_hands_back_at_once_and_names_it(shop: Shop, tmp_path: P
     assert f"0 done; returned default:{item}" in told
     assert shop.wait("queue/default/ready/").claims == 0
     assert not runs(int((tmp_path / "pid").read_text()))
+
+
+def test_a_crash_and_a_lost_worker_count_as_unanswered_requests(shop: Shop, tmp_path: Path) -> None:
+    pipe = tmp_path / "pipe"
+    os.mkfifo(pipe)
+    backoff = Backoff(base_ms=3_600_000, max_ms=3_600_000, patient=True)
+    shop.enqueue(Job("leave", backoff=backoff))
+    shop.enqueue(Job("read", {"pipe": str(pipe)}, backoff=backoff))
+    worker = shop.worker("first", "--ttl", "1")
+    crashed = shop.wait("queue/default/later/")
+    shop.wait("progress/", b'"by":"first"')
+    worker.kill()
+    returned = shop.wait("queue/default/ready/")
+    assert decode_job(crashed.value)._unanswered_unix_ms > 0
+    assert decode_job(returned.value)._unanswered_unix_ms > 0
 
 
 def test_the_job_of_a_killed_worker_is_done_by_another_as_the_second_attempt(

@@ -25,7 +25,7 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import KeyValue
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.job import Attempt, Job
-from coord.workers.jobs.lifecycle import retry_time
+from coord.workers.jobs.lifecycle import retry_time, unanswered
 
 RECORD_BYTES = 256  # what the record of a start adds to a job, at most
 LOST = "its worker was lost"
@@ -180,6 +180,7 @@ def started(job: Job, claims: int, attempt: int, *, in_company: bool) -> Job:
 
 def progressed(job: Job) -> Job:
     """Return the job with its running attempt counted as the first, after it made progress."""
+    job = unanswered.cleared(job)
     return replace(
         retry_time.restart_retry_window(job), tries=is_started(job) - job.started_claim, crashes=0
     )
@@ -240,7 +241,7 @@ def with_record_of(job: Job, other: Job) -> Job:
 def reset(job: Job) -> Job:
     """Return the job with all attempt counters cleared, for a replay."""
     return replace(
-        retry_time.restart_retry_window(job),
+        retry_time.restart_retry_window(unanswered.cleared(job)),
         tries=0,
         started_claim=0,
         started_in_company=False,

@@ -48,7 +48,7 @@ from coord.workers.jobs.job import (
     rank,
 )
 from coord.workers.jobs.keys import Places, QueueKeys
-from coord.workers.jobs.lifecycle import attempts, partition_records, run_jobs
+from coord.workers.jobs.lifecycle import attempts, partition_records, run_jobs, unanswered
 from coord.workers.jobs.lifecycle.durable import FlowKeys, is_interrupted, mark_restarted
 from coord.workers.jobs.lifecycle.error_kinds import (
     build_index_error_op,
@@ -807,6 +807,7 @@ def snooze(
 
     The job has not failed, so its next attempt is number 1, whichever `attempt` this was.
     """
+    job = unanswered.cleared(job)
     snoozed = msgspec.structs.replace(attempts.waiting_for(job, 1), snoozes=job.snoozes + 1)
     return put_off(places, job_id, snoozed, worker, token, due_ms)
 

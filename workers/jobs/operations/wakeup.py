@@ -1,11 +1,13 @@
 """Resumes a delayed or dead job immediately."""
 
+from attrs import evolve
+
 from coord.client import ops
 from coord.process.user import this_person
 from coord.recipes.errors import Contended
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
-from coord.workers.jobs.lifecycle import transitions
+from coord.workers.jobs.lifecycle import transitions, unanswered
 from coord.workers.jobs.lifecycle.durable import FlowKeys, UserAction
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.jobs.queries.business_keys import build_replay_txn
@@ -66,7 +68,12 @@ async def wake(job_space: JobSpace, job_id: JobId, by: str) -> State:
         if status.job is None or status.state not in (State.LATER, State.RUNNING):
             return status.state
         is_held = status.state is State.RUNNING
-        txn = transitions.nudge(status.kv) if is_held else await build_resume_txn(job_space, status)
+        job = unanswered.cleared(status.job) if unanswered.needs_person(status.job) else status.job
+        txn = (
+            transitions.nudge(status.kv)
+            if is_held
+            else await build_resume_txn(job_space, evolve(status, job=job))
+        )
         keys = FlowKeys(job_space.places, status.id)
         journal_ops = (
             [keys.build_record_action_op(make_user_action(job_space, "wake", by))]

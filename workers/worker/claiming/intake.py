@@ -115,6 +115,7 @@ class Intake:
                 else:
                     if not is_short or attempts.must_record(held.job, held.attempt):
                         held.require_record()
+                    held.check_key(now_unix_ms)
                     startable.append(held)
         if startable:
             self.room.is_recording = startable[-1].needs_record

@@ -19,7 +19,7 @@ from coord.workers.flows.recorder import Recorder
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel
-from coord.workers.jobs.lifecycle import attempts, retry_time
+from coord.workers.jobs.lifecycle import attempts, retry_time, unanswered
 from coord.workers.jobs.states import State
 from coord.workers.limits.pauses import pause_limit
 from coord.workers.worker.claiming.intake import Intake
@@ -150,6 +150,8 @@ class Outcomes:
         """Settle a failed, snoozed or stopped attempt, saving what the next attempt needs."""
         self._context.counters.time(held, now_unix_ms)
         held.record_progress()
+        if _is_unanswered(outcome):
+            held.update_job(unanswered.noted(held.job, now_unix_ms))
         held.note_reporters(outcome.reported_by if isinstance(outcome, Failed) else frozenset())
         if isinstance(outcome, Snoozed):
             held.record_output(outcome, self._name, now_unix_ms)
@@ -203,6 +205,13 @@ class Outcomes:
 
 def _needs_newest_level(outcome: Finished) -> bool:
     return any(spawned.needs_newest_level for spawned in outcome.spawned)
+
+
+def _is_unanswered(outcome: Outcome) -> bool:
+    """Tell whether an attempt may have left a request unanswered. A lost one cannot report that."""
+    if isinstance(outcome, Failed):
+        return outcome.is_unanswered or outcome.is_lost
+    return isinstance(outcome, Stopped) and outcome.is_unanswered
 
 
 def _may_pass(held: HeldJob, failure: Failed) -> bool:

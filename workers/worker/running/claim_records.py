@@ -22,8 +22,9 @@ from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
 from coord.process.event_log import EventLog
 from coord.protocol.requests import Txn, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.job import Job, decode_job, encode_job
-from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle import attempts, unanswered
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.running.start_group import StartGroup
@@ -53,6 +54,7 @@ class ClaimRecords:
         self,
         client: KeyStore,
         pool: ChildPool,
+        timer: Timer,
         start_group: StartGroup,
         on_recorded: Callable[[Sequence[tuple[HeldJob, bool]]], None],
     ) -> None:
@@ -60,6 +62,7 @@ class ClaimRecords:
         self.pending: dict[HeldJob, _Record] = {}
         self._client = client
         self._pool = pool
+        self._timer = timer
         self._on_recorded = on_recorded
         self._added = asyncio.Event()
         self._answered = asyncio.Event()
@@ -77,6 +80,8 @@ class ClaimRecords:
             job = replace(
                 attempts.progressed(job), position=held.position, started_unix_ms=started_unix_ms
             )
+        # Only the record has this time, so that it counts only if this worker is lost.
+        job = unanswered.noted(job, self._timer.now_unix_ms())
         self.pending[held] = _Record(_encode_claim(held, job))
         self._added.set()
 

@@ -72,7 +72,9 @@ class Runner:
         self.run_stops = RunStops(client, places, held, self._abort)
         self.gatherer = Gatherer(client, places, name, pool, timer, self)
         self.start_group = StartGroup()
-        self.records = ClaimRecords(client, pool, self.start_group, self._on_recorded)
+        self.records = ClaimRecords(
+            client, pool, context.timer, self.start_group, self._on_recorded
+        )
         self.outages = OutageGuard(client, context.lease, context.settings, pool)
         self.dispatcher = Dispatcher(
             worker=name,

@@ -5,12 +5,17 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coord.workers.jobs.job import Attempt, Job
+from coord.workers.jobs.fields.cause_codes import KEY_EXPIRED
+from coord.workers.jobs.job import Attempt, Job, Turn
+from coord.workers.steward.retry_turns import TurnEntry
 
 pytestmark = pytest.mark.quick
 GOLDEN = Path(__file__).parents[3] / "golden" / "failures-level-9.jsonl"
 RECORDS = (
     Job("pay", history=(Attempt(1, "@encoded(zlib)AAAA", _encoded_headline="@encoded(zlib)AA=="),)),
+    Job("pay", history=(Attempt(2, "stopped", cause_code=KEY_EXPIRED),), _unanswered_unix_ms=1000),
+    Job("push", due_unix_ms=602_000, _turn=Turn(7, 2000, 602_000)),
+    TurnEntry("q", "500000000000000050000", "coord/queue/q/ready/500000000000000060000", 6),
 )
 
 
