@@ -107,7 +107,8 @@ class BlobStore:
 
         Raises:
             StorageUnavailable: the value may or may not have been stored. If `chunks` raised an
-                error, that error is the cause of this exception.
+                error, that error is the cause of this exception. A folder or an S3 bucket then
+                keeps the earlier value.
         """
         self._check_set_up()
         with self._translate_errors(), self._objects.create(name) as file:

@@ -7,10 +7,11 @@ An error must never look like an empty result. This module therefore avoids fssp
 import os
 import re
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import contextmanager, suppress
 from typing import Any, BinaryIO
 
 lazy import fsspec.core
+lazy from fsspec.spec import AbstractBufferedFile
 
 from coord.errors import Misuse
 
@@ -74,10 +75,16 @@ class ObjectStore:
         """Return a whole object. Unlike `open`, this reports a concurrent deletion as such."""
         return bytes(self._file_system.cat_file(f"{self._root}/{name}"))
 
-    def create(self, name: str) -> AbstractContextManager[BinaryIO]:
-        """Open an object for writing; it is stored at the end of the block."""
-        file: BinaryIO = self._file_system.open(f"{self._root}/{name}", "wb")
-        return file
+    @contextmanager
+    def create(self, name: str) -> Iterator[BinaryIO]:
+        """Open an object for writing; it is stored when the block ends without an exception."""
+        with self._file_system.open(f"{self._root}/{name}", "wb") as file:
+            try:
+                yield file
+            except BaseException as error:
+                if isinstance(file, AbstractBufferedFile):  # other files are written in place
+                    _discard_upload(file, error)
+                raise
 
     def names(self) -> Iterator[str]:
         """Yield the names of the objects. A folder that nobody has written to is empty."""
@@ -151,6 +158,15 @@ class ObjectStore:
             cursor = {name: page[f"Next{name}"] for name in cursor_names if page.get(f"Next{name}")}
             if not cursor or cursor == previous_cursor:
                 raise OSError("the server returned a truncated listing with no way to continue it")
+
+
+def _discard_upload(file: AbstractBufferedFile, cause: BaseException) -> None:
+    # Closing an open file stores it, also in its finalizer. So mark it before anything can fail.
+    file.closed = True
+    try:
+        file.discard()
+    except Exception as error:
+        cause.add_note(f"The unfinished upload could not be aborted: {type(error).__name__}")
 
 
 def error_text(error: Exception) -> str:

@@ -1,9 +1,11 @@
 """Large values through s3fs, in moto's server for the protocol of S3."""
 
+import gc
 import os
 import urllib.request
 
 import pytest
+import s3fs
 from moto.server import ThreadedMotoServer
 
 from coord.recipes import BlobStore
@@ -51,6 +53,43 @@ def test_a_blob_is_written_and_read_in_parts(s3):
         os.urandom(4 << 20),
     )
     assert list(store.chunks(store.put("index", [part] * 3))) == [part] * 3
+
+
+def failing_source(size_bytes, error_class):
+    yield bytes(size_bytes)
+    raise error_class("the source has failed")
+
+
+@pytest.mark.parametrize("size_bytes", [0, 3, 6 << 20])
+@pytest.mark.parametrize(
+    ("error_class", "raised"), [(OSError, StorageUnavailable), (SystemExit, SystemExit)]
+)
+def test_a_failed_upload_leaves_the_earlier_blob(s3, size_bytes, error_class, raised):
+    store = BlobStore("s3://bucket/failed", default_block_size=5 << 20, **s3)
+    earlier = store.put("model", [b"earlier"])
+    for name in ("model", "new"):
+        with pytest.raises(raised, match="the source has failed"):
+            store.put(name, failing_source(size_bytes, error_class))
+    gc.collect()
+    assert store.read(earlier) == b"earlier"
+    bucket = s3fs.S3FileSystem(use_listings_cache=False, **s3)
+    assert not bucket.exists("bucket/failed/new")
+    assert "Uploads" not in bucket.call_s3(
+        "list_multipart_uploads", Bucket="bucket", Prefix="failed"
+    )
+
+
+def test_an_upload_that_cannot_be_aborted_leaves_the_earlier_blob(s3, monkeypatch):
+    def refuse(*_):
+        raise PermissionError("access denied")
+
+    monkeypatch.setattr(s3fs.S3File, "discard", refuse)
+    store = BlobStore("s3://bucket/unaborted", default_block_size=5 << 20, **s3)
+    earlier = store.put("model", [b"earlier"])
+    with pytest.raises(StorageUnavailable, match="the source has failed"):
+        store.put("model", failing_source(6 << 20, OSError))
+    gc.collect()
+    assert store.read(earlier) == b"earlier"
 
 
 def test_a_forked_process_opens_its_own_file_system(s3, start, tmp_path):
