@@ -46,7 +46,7 @@ from coord.workers.gates.conditions import (
     time_state,
 )
 from coord.workers.gates.counts import read_totals
-from coord.workers.gates.gate import Gate, GatePlaces, GateState
+from coord.workers.gates.gate import Gate, GateEvent, GatePlaces, GateState, decode
 from coord.workers.gates.released import iter_held_back_jobs
 from coord.workers.gates.windows import (
     Counted,
@@ -293,6 +293,22 @@ def watched(places: GatePlaces, gate: Gate) -> dict[bytes, bool]:
     }
 
 
+def needs_mark(gate: Gate) -> bool:
+    """Tell whether a gate counts jobs since its last opening."""
+    return gate.rearm != "never" and bool(counted_leaves(gate.condition) or gate.awaited)
+
+
+async def _read_last_opening_unix_ms(client: KeyStore, places: GatePlaces, name: str) -> int:
+    """Return when a gate last opened, or else the time of the oldest event that it still has.
+
+    That is 0 if it has no history.
+    """
+    reply = await client.get(places.history(name), prefix=True)
+    events = [event for kv in reply.kvs if (event := decode(kv.value, GateEvent))]
+    openings = [event for event in events if event.what == "opened"] or events[:1]
+    return openings[-1].unix_ms if openings else 0
+
+
 async def read_window(
     client: KeyStore, places: GatePlaces, gate: Gate, state: GateState | None, *, is_steward: bool
 ) -> StoredMark | None:
@@ -300,15 +316,17 @@ async def read_window(
 
     A mark that missed an opening is advanced to the present. Only the steward stores that change.
     """
-    count_leaves = counted_leaves(gate.condition)
-    if state is None or gate.rearm == "never" or not (count_leaves or gate.awaited):
+    if state is None or not needs_mark(gate):
         return None
+    count_leaves = counted_leaves(gate.condition)
 
     async def get_window_start() -> tuple[int, int]:
         # An open "unmet" gate without a mark must still count the jobs that opened it, or it would
         # close.
-        has_consumed_jobs = state.openings and not (state.is_open and gate.rearm == "unmet")
-        return state.since_unix_ms if has_consumed_jobs else 0, state.openings
+        if not state.openings or (state.is_open and gate.rearm == "unmet"):
+            return 0, state.openings
+        opened_unix_ms = await _read_last_opening_unix_ms(client, places, gate.name)
+        return opened_unix_ms or state.since_unix_ms, state.openings
 
     key = places.mark(gate.name)
     space = places.space

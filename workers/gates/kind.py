@@ -13,6 +13,7 @@ from coord.workers.gates.condition_reads import check_pipelines_exist
 from coord.workers.gates.condition_warnings import condition_warnings
 from coord.workers.gates.conditions import leaves, signal_names_of
 from coord.workers.gates.counts import build_start_counting_ops
+from coord.workers.gates.evaluation import needs_mark
 from coord.workers.gates.gate import (
     Gate,
     GateEvent,
@@ -89,8 +90,9 @@ class GateKind(Kind[Gate]):
         else:
             await check_pipelines_exist(self._client, places.space, leaves(new.condition))
             txn_ops += await self._prepare_counting(new)
-            if not old:
-                # The steward may have written a mark while a gate of this name was being removed.
+            if not (old and needs_mark(old)):
+                # No opening has moved a mark that is left from an earlier definition, or that the
+                # steward wrote while a gate of this name was being removed.
                 txn_ops.append(ops.delete(places.mark(name)))
             for warning in await condition_warnings(self._client, places.space, new.condition):
                 log.warning("gate %s: %s", name, warning)

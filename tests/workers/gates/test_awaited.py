@@ -66,6 +66,11 @@ def daily(ctx: Context, name: str) -> None:
     act(f"{name} {ctx.run.day.day}")
 
 
+@app.job
+def ping() -> None:
+    act("ping")
+
+
 @app.on_event("gate.failed")
 def alert(event: LifecycleEvent) -> None:
     ran.append(f"{event.name}: {event.cause}")
@@ -156,6 +161,37 @@ def test_a_dead_job_keeps_a_gate_shut_that_asks_for_none(kit: Kit) -> None:
     app.jobs.replay(dead.id)
     kit.run()
     assert (ran, app.gates.explain("g").state.is_open) == (["a"], True)
+
+
+@pytest.mark.parametrize("has_counted_before", [False, True])
+@pytest.mark.parametrize("dies_after_opening", [False, True])
+@pytest.mark.parametrize("leaf", [QueueSize("load", 1, "dead"), NoneDead("load")], ids=repr)
+def test_a_new_condition_counts_dead_jobs_since_the_last_opening(
+    kit: Kit, leaf: QueueSize | NoneDead, dies_after_opening: bool, has_counted_before: bool
+) -> None:
+    def define(condition: Any) -> None:
+        app.gates.set(Gate("g", condition, "default", rearm="empty"))
+        kit.advance(minutes=1)
+
+    def open_once() -> None:
+        app.gates.signal("g", "go")
+        ping.enqueue()
+        kit.advance(minutes=1)
+
+    def let_a_job_die() -> None:
+        broken.add("a")
+        rows.enqueue("a")
+        kit.advance(minutes=1)
+
+    if has_counted_before:
+        define(AllOf((Signal("go"), NoneDead("load"))))
+    define(Signal("go"))
+    for step in (open_once, let_a_job_die) if dies_after_opening else (let_a_job_die, open_once):
+        step()
+    ping.enqueue()
+    define(leaf)
+    should_open = dies_after_opening == isinstance(leaf, QueueSize)
+    assert ran == ["ping"] * (1 + should_open)
 
 
 def test_a_gate_fails_at_its_timeout_until_somebody_decides(kit: Kit) -> None:
