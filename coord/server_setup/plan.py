@@ -316,8 +316,10 @@ def _program(machine: Machine) -> str:
     for path in (python, python.resolve(), Path(__file__)):
         if machine.is_real and path.parts[1] in ("home", "root"):
             raise Misuse(
-                f"services cannot run {path}, which is in a home folder; install coord with a "
-                "Python outside it: python3 -m venv /opt/coord"
+                f"services cannot run {path}, which is in a home folder. Install Python and coord "
+                "under /opt; on Debian or Ubuntu, run this in a checkout of coord: "
+                "sh deploy/install-python.sh && /opt/python3.15/bin/python3 -m venv --clear "
+                "/opt/coord && /opt/coord/bin/pip install '.[console]'"
             )
     script = python.with_name("coord")
     return _check_unquoted(script) if script.exists() else f"{_check_unquoted(python)} -m coord.cli"

@@ -192,7 +192,14 @@ def disk(tmp_path_factory):
 def installed(lab: Lab, system: Path) -> list[Path]:
     machine = lab.machine(1, [system])
     section = FIRST_SERVER.partition("## Install")[2].partition("\n## ")[0]
-    machine.run("\n".join(["mkdir /srv/app; cd /src", *re.findall(r"(?m)^    (.*)", section)]))
+    first_line, *lines = re.findall(r"(?m)^    (.*)", section)
+    # It needs the network, so .ci/debian-system has already run it.
+    assert first_line == "sh deploy/install-python.sh"
+    assert machine.run("command -v python3") == "/usr/bin/python3"
+    machine.run("\n".join(["mkdir /srv/app; cd /src", *lines]))
+    trusted = "import ssl; print(ssl.get_default_verify_paths().cafile)"
+    trusted_file = machine.run(f'realpath "$(/opt/coord/bin/python -c {shlex.quote(trusted)})"')
+    assert trusted_file == "/etc/ssl/certs/ca-certificates.crt"
     deploy(machine, 1)
     machine.file("/srv/app/sales.py").write_text(program_of("pipelines.md", "sales.py"))
     machine.shut_down()
