@@ -32,7 +32,8 @@ from coord.protocol import limits
 from coord.protocol import requests as op
 from coord.protocol.frames import ReadFrame, ReadReply
 from coord.raft.messages import Entry, HardState, Membership, SnapshotMeta
-from coord.store.snapshots.restart import clock_revision, renumbered, restarted
+from coord.store.snapshots.restart import renumbered, restarted
+from coord.store.snapshots.revision_clock import clock_revision
 from coord.wal.interfaces import Recovered
 from simulation.cluster.harness.lone_node import CLUSTER, InstantStorage, LoneNode
 
@@ -240,7 +241,8 @@ class Incident:
         except _REFUSALS:
             return None
         pieces = restarted(store.snapshot(has_history=False))
-        chunks = tuple(renumbered(pieces, clock_revision(self.unix_ms), _RESTORED_INDEX))
+        revision = clock_revision(store.revision, self.unix_ms)
+        chunks = tuple(renumbered(pieces, revision, _RESTORED_INDEX))
         self.unix_ms += 1_000
         return Member(self, Folder(next(self._clusters), chunks))
 

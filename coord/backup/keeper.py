@@ -14,7 +14,7 @@ from coord.backup.description import Listing, Record
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.node.report import Report
 from coord.protocol.requests import LogReply
-from coord.store.snapshots.restart import restored_unix_ms
+from coord.store.snapshots.revision_clock import restored_unix_ms
 
 RETENTION_MS = 7 * 24 * 3_600_000  # of a new backup
 

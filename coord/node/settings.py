@@ -42,7 +42,7 @@ class NodeSettings:
     lineage: int = 0
     """The cluster id used by clients before a restore; 0: none."""
     start_revision: int = 0
-    """The first revision of a restored cluster; see `Origin`."""
+    """The first revision of the cluster; see `Origin`."""
 
     tick_ms: int = limits.TICK_MS
     heartbeat_ticks: int = limits.HEARTBEAT_TICKS

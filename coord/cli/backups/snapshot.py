@@ -46,20 +46,15 @@ from coord.client.snapshot_parts import snapshot_parts
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import Corruption, ProtocolError, Refused
 from coord.process.clock import unix_ms
-from coord.store.snapshots.restart import (
-    REVISION_BUMP,
-    SnapshotSummary,
-    clock_revision,
-    restarted,
-    start_revision,
-    survey,
-)
+from coord.store.snapshots.restart import SnapshotSummary, restarted, survey
+from coord.store.snapshots.revision_clock import REVISION_BUMP, clock_revision, start_revision
 lazy from coord.backup.archive import Archive
 lazy from coord.backup.description import Listing
 lazy from coord.backup.job_spaces import spaces_of
 lazy from coord.backup.replay import Restored
 lazy from coord.node.data_folder.offline import OfflineMember
 lazy from coord.node.data_folder.restore import restore_member
+lazy from coord.store.state_machine import Store
 lazy from coord.workers.jobs.fleet.holds import RESTORE
 lazy from coord.workers.jobs.keys import Places
 
@@ -104,6 +99,24 @@ def save(client: coord.Client, form: Format, file: Path) -> None:
     with contextlib.redirect_stdout(sys.stderr if is_piped else sys.stdout):
         where = "" if is_piped else f" at {file}"
         _print_survey(summary, form, f"snapshot of revision {summary.revision} saved{where}")
+
+
+@snapshot.command(name="empty")
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False, readable=False))
+def empty(file: Path) -> None:
+    """Write a snapshot without keys to FILE.
+
+    Restore it to replace a store with 16-digit revisions that is lost and has no backup. The new
+    store then starts above the lost one, so fencing tokens continue to grow. FILE must not exist.
+
+    \b
+    Example:
+        coord snapshot empty empty.snap
+    """
+    if file.exists():
+        raise coord.Misuse(f"{file} already exists, and may be a backup; choose another name")
+    save_pieces(file, Store().snapshot())
+    click.echo(f"empty snapshot saved at {file}")
 
 
 @snapshot.command(name="status")
@@ -297,7 +310,7 @@ def restore(
         raise coord.CoordError(f"{data_dir}: {error}") from error
     click.echo(f"{name} starts at revision {lowest} or above in {data_dir}")
     click.echo("".join(f"{text}\n" for text in holds.values()), nl=False)
-    if lowest != clock_revision(now_ms):
+    if lowest != clock_revision(revision, now_ms):
         risk = (
             "revisions can go backwards if the cluster has already been restored since this "
             "backup was saved"

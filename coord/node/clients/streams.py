@@ -25,6 +25,7 @@ from coord.protocol.codec import node_frames
 from coord.protocol.frames import WatchCanceled, WatchCreate, WatchCreated, WatchProgress
 from coord.protocol.ids import LogIndex, Revision
 from coord.protocol.requests import ErrorReply
+from coord.store.snapshots.revision_clock import is_from_replaced_store
 from coord.store.state_machine import Store
 from coord.store.watches import EventBatch, WatchIndex, WatchSpec
 from coord.transport.base import ClientListener, SendResult
@@ -139,12 +140,22 @@ class Streams:
             return
         filters = (wish.no_put, wish.no_delete, wish.subfolder)
         spec = WatchSpec(wish.key, wish.range_end, wish.prev_kv, *filters)
-        held = _Watch(spec, wish.progress, Position(wish.start_revision))
+        held = _Watch(spec, wish.progress, Position(self._first_revision(wish, store)))
         stream.watches[wish.watch] = held
         if wish.start_revision:
             self._start(route, WatchCreated(wish.watch, store.revision), store)
         else:
             held.waiting_request = request
+
+    def _first_revision(self, wish: WatchCreate, store: Store) -> int:
+        """Return the revision from which a new watch gets events."""
+        settings = self._settings
+        # A store that began empty has all changes since "revision 1" until it is compacted. Any
+        # other early revision may come from a lost store, whose keys the client must forget.
+        is_complete = not settings.lineage and store.compact_revision == settings.start_revision
+        if wish.start_revision == 1 and is_complete:
+            return settings.start_revision + 1
+        return wish.start_revision
 
     def awaits_index(self, route: bytes, request: WatchCreate) -> bool:
         """Whether this request was accepted, and has not started, ended or been replaced."""
@@ -185,6 +196,8 @@ class Streams:
             self._go_live(route, created.watch)
         elif start <= store.revision:
             self._lag(route, stream, created.watch)
+        elif is_from_replaced_store(start, store.revision):
+            self._compacted(route, created.watch, store)  # so that the client reads again
         else:
             self._next_early = min(self._next_early, start) if self._early else start
             self._early[route, created.watch] = start

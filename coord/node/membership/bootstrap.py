@@ -34,7 +34,7 @@ from coord.node.report import Report
 from coord.process.clock import Clock
 from coord.protocol.levels import FEATURE_LEVEL
 from coord.raft.messages import Member
-from coord.store.snapshots.restart import clock_revision
+from coord.store.snapshots.revision_clock import clock_revision, new_store_revision
 from coord.transport.base import PeerTransport, TransportError
 from coord.wal.origin import Origin
 
@@ -110,11 +110,7 @@ class Bootstrap:
         """What it is waiting for, as of the last attempt; for messages."""
         self._me = newcomer
         self._drawn = origin
-        # Another cluster may have run since the folder was restored.
-        uses_clock = origin.start_revision if origin.seed else newcomer.starts_from_clock
-        self._lowest_revision = (
-            max(origin.start_revision, clock_revision(newcomer.unix_ms)) if uses_clock else 0
-        )
+        self._lowest_revision = _lowest_revision(newcomer, origin)
         self._peers = peers
         self._clock = clock
         self._draw = draw
@@ -362,6 +358,16 @@ class Bootstrap:
         self._retry_at_ms = now_ms + self._pause_ms
         if now_ms - self._began_ms > _SURE_MS:
             self._pause_ms = min(self._pause_ms * 1.5, _RETRY_MS_MAX)
+
+
+def _lowest_revision(newcomer: JoinOptions, origin: Origin) -> int:
+    """Return the lowest first revision that a member accepts; 0: that of its data, or else 1."""
+    if not origin.seed:
+        return new_store_revision(newcomer.unix_ms) if newcomer.starts_from_clock else 0
+    if not origin.start_revision:
+        return 0
+    # Another cluster may have run since the folder was restored.
+    return max(origin.start_revision, clock_revision(origin.start_revision, newcomer.unix_ms))
 
 
 def _differences(request: JoinRequest, names: Iterable[str], seed: str) -> str:

@@ -6,5 +6,6 @@ read_ahead           detaches such a snapshot from the store, for a slow reader
 incremental, ledger  snapshots that reuse unchanged parts, and the record of those parts
 value_writer         writes each large value once
 restart              converts a snapshot for a new cluster
+revision_clock       derives the first revision of a store from the clock
 salvage              recovers keys from damaged parts
 """

@@ -6,7 +6,7 @@ reached. Clients that use an old revision are therefore told that it is compacte
 instead of confusing old and new revisions.
 
 A file cannot tell what happened after it was saved, including other restores. So the revision comes
-from the wall clock, which advances faster than any cluster: see clock_revision.
+from the wall clock, which advances faster than any cluster: see revision_clock.py.
 
 The time is taken from the initial member whose clock is furthest ahead.
 """
@@ -31,11 +31,8 @@ from coord.store.snapshots.blocks import (
     WriterRows,
 )
 from coord.store.snapshots.blockstream import BlockReader, BlockWriter
+from coord.store.snapshots.revision_clock import REVISION_BUMP
 
-# More revisions than a cluster creates between a backup and its restore.
-REVISION_BUMP = 1_000_000_000
-_REVISIONS_PER_MS = 1_000
-_EARLIEST_UNIX_MS = 10**12  # in 2001
 _FIRST_KEY = b"\0"
 
 
@@ -91,28 +88,6 @@ def survey(pieces: Iterable[bytes], token: str = "") -> SnapshotSummary:
         digest=reader.end.digest,
         lineage=reader.lineage(token),
     )
-
-
-def clock_revision(unix_ms: int) -> int:
-    """Return a revision that no cluster has reached at that time, also no restored one.
-
-    No cluster creates a million revisions a second. The numbers stay below 2**53, and thus exact in
-    JavaScript, until the year 2255.
-    """
-    return unix_ms * _REVISIONS_PER_MS
-
-
-def start_revision(saved: int, unix_ms: int) -> int:
-    """Return the lowest revision for a cluster that is restored now from revision `saved`."""
-    by_clock = clock_revision(unix_ms)
-    # Not the greater of both: a cluster ahead of the clock would be ahead of the next restore.
-    return by_clock if by_clock > saved else saved + REVISION_BUMP
-
-
-def restored_unix_ms(revision: int, now_unix_ms: int) -> int:
-    """Return when a cluster at this revision was restored; the present if that does not tell."""
-    is_by_clock = revision >= clock_revision(_EARLIEST_UNIX_MS)
-    return min(revision // _REVISIONS_PER_MS, now_unix_ms) if is_by_clock else now_unix_ms
 
 
 def without_history(pieces: Iterable[bytes], reader: BlockReader) -> Iterator[bytes]:

@@ -18,7 +18,7 @@ from coord.errors import CoordError
 from coord.node.data_folder.restore import write_seed
 from coord.node.driver import Node
 from coord.protocol.model import KeyValue
-from coord.store.snapshots import restart
+from coord.store.snapshots import restart, revision_clock
 from simulation.cluster.actors.operator import TOKEN
 from simulation.cluster.actors.process import Process
 from simulation.cluster.checks.lease_checks import SessionRecord
@@ -177,7 +177,7 @@ class RestoreWorld(World):
         backup = restart.survey(pieces, TOKEN)
         self.schedule.note(f"restore revision {backup.revision}")
         self.counts["restores"] += 1
-        revision = restart.start_revision(backup.revision, unix_ms(self.schedule))
+        revision = revision_clock.start_revision(backup.revision, unix_ms(self.schedule))
         for host in self.hosts:
             host.wipe()
             chunks = restart.restarted(pieces)

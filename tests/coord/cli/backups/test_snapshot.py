@@ -18,7 +18,7 @@ from coord.protocol.frames import Batch, WriteFrame
 from coord.protocol.requests import LeaseGrant, MemberStatus, Put, SnapshotPartReply, StatusReply
 from coord.raft.messages import Member
 from coord.store.loading.restore import SnapshotLoader
-from coord.store.snapshots.restart import REVISION_BUMP
+from coord.store.snapshots.revision_clock import REVISION_BUMP
 from coord.store.state_machine import Store
 from coord.wal.disk import RealDisk
 from coord.wal.origin import read_origin
@@ -242,6 +242,16 @@ def test_no_order_of_restores_repeats_a_revision_or_a_lease(
         reached = store.revision
         backups.append(b"".join(store.snapshot()))
     assert len(leases) == 5
+
+
+def test_an_empty_snapshot_starts_a_store_above_one_of_0_12_0(
+    coord_command: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coord.cli.backups.snapshot.unix_ms", lambda: 1_800_000_000_000)
+    assert coord_command("snapshot", "empty", str(tmp_path / "empty")).exit_code == 0
+    assert "already exists" in coord_command("snapshot", "empty", str(tmp_path / "empty")).stderr
+    assert restore(coord_command, tmp_path / "empty", tmp_path / "n1").exit_code == 0
+    assert started(tmp_path / "n1").revision == 1_800_000_000_000_000
 
 
 def test_a_clock_behind_the_backup_is_not_trusted(

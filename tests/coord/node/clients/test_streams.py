@@ -21,7 +21,9 @@ from coord.protocol.ids import ClusterId, NodeId
 from coord.protocol.model import Event
 from coord.protocol.requests import Compact, DeleteRange, Put, Txn, WriteOp
 from coord.store.dedup import INTERNAL_WRITER
+from coord.store.loading.restore import SnapshotLoader
 from coord.store.mvcc.changes_by_key import ChangesByKey
+from coord.store.snapshots.restart import renumbered, restarted
 from coord.store.state_machine import Store
 from coord.transport.base import SendResult
 from simulation.cluster.harness.listener import RecordingListener
@@ -71,6 +73,51 @@ class _World:
             for watch in frame.watches
             for event in frame.events
         ]
+
+
+_FIRST = 7 * 10**12
+
+
+def _from_clock(first: int = _FIRST, lineage: int = 0) -> _World:
+    """Return a world whose store starts empty at a high revision."""
+    world = _World(start_revision=first, lineage=lineage)
+    loader = SnapshotLoader()
+    for chunk in renumbered(restarted(Store().snapshot()), first, 0):
+        loader.feed(chunk)
+    world.store = loader.finish()
+    return world
+
+
+def test_watch_from_revision_1_gets_all_changes_of_a_store_that_began_empty() -> None:
+    world = _from_clock()
+    world.watch(_A, WatchCreate(1, b"\0", b"\0", start_revision=1))
+    world.write(Put(b"a"), DeleteRange(b"a"))
+    world.watch(_B, WatchCreate(1, b"\0", b"\0", start_revision=1))
+    world.pump()
+    assert world.events(_A) == world.events(_B) == [(1, _FIRST + 1, b"a"), (1, _FIRST + 2, b"a")]
+
+
+@pytest.mark.parametrize(
+    ("start", "lineage", "compacted"),
+    [(1, 9, _FIRST), (1, 0, _FIRST + 1), (2, 0, _FIRST), (1_800 * 10**12, 0, _FIRST)],
+    ids=["restored", "compacted", "earlier store", "store of 0.12.0"],
+)
+def test_watch_that_would_miss_changes_is_told(start: int, lineage: int, compacted: int) -> None:
+    world = _from_clock(lineage=lineage)
+    world.write(Put(b"a"), Put(b"a"), Compact(compacted))
+    world.watch(_A, WatchCreate(1, b"a", start_revision=start))
+    world.pump()
+    assert world.clients.take(_A)[1:] == [WatchCanceled(1, compacted, ErrorCode.COMPACTED)]
+
+
+@pytest.mark.parametrize(
+    ("first", "ahead"), [(_FIRST, 10**9), (_FIRST, 2**62), (1_800 * 10**12, 10**9)]
+)
+def test_watch_from_any_other_future_revision_waits(first: int, ahead: int) -> None:
+    world = _from_clock(first)
+    world.watch(_A, WatchCreate(1, b"a", start_revision=first + ahead))
+    world.pump()
+    assert world.clients.take(_A) == [WatchCreated(1, first)]
 
 
 def test_watch_from_now_sees_only_later_changes() -> None:

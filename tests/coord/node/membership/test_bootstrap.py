@@ -288,6 +288,16 @@ def test_restored_members_agree_on_the_highest_revision(of_third: int, agreed: i
     assert [each.origin and each.origin.start_revision for each in (founder, other)] == [agreed] * 2
 
 
+@pytest.mark.parametrize("saved", [0, 2 * 10**12])
+def test_new_members_and_those_restored_from_them_start_at_a_short_revision(saved: int) -> None:
+    street = Street()
+    options = {"seed": "s", "start_revision": saved} if saved else {"starts_from_clock": True}
+    founder, *_ = [street.come(name, unix_ms=1_800_000_000_000, **options) for name in FIRST]
+    street.pass_ms(2_000)
+    assert founder.origin is not None
+    assert founder.origin.start_revision == 7_554_880_000_000
+
+
 @pytest.mark.parametrize("restored", ["n1", "n3"])
 def test_the_only_restored_member_creates_the_cluster_and_expects_the_others(restored: str) -> None:
     street = Street()
@@ -308,14 +318,14 @@ def test_two_restored_members_and_an_empty_one_create_no_cluster() -> None:
     assert [each.origin for each in arrivals] == [None] * 3
 
 
-@pytest.mark.parametrize(("last_can", "revision"), [(True, 9_000), (False, 0)])
+@pytest.mark.parametrize(("last_can", "revision"), [(True, 7_554_880_001_800), (False, 0)])
 def test_an_empty_cluster_starts_from_the_latest_clock_if_all_members_can(
     last_can: bool, revision: int
 ) -> None:
     street = Street()
-    founder = street.come("n1", unix_ms=7, starts_from_clock=True)
-    street.come("n2", unix_ms=9, starts_from_clock=True)
-    street.come("n3", unix_ms=8, starts_from_clock=last_can)  # 0.11.0 cannot
+    founder = street.come("n1", unix_ms=1_800_000_000_007, starts_from_clock=True)
+    street.come("n2", unix_ms=1_800_000_000_009, starts_from_clock=True)
+    street.come("n3", unix_ms=1_800_000_000_008, starts_from_clock=last_can)
     street.pass_ms(1_000)
     assert founder.origin is not None
     assert founder.origin.start_revision == revision
