@@ -165,7 +165,7 @@ def _discard_upload(file: AbstractBufferedFile, cause: BaseException) -> None:
     file.closed = True
     try:
         file.discard()
-    except Exception as error:
+    except Exception as error:  # noqa: BLE001 - each file system has its own errors
         cause.add_note(f"The unfinished upload could not be aborted: {type(error).__name__}")
 
 
