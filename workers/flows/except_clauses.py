@@ -6,7 +6,8 @@ It reads the bytecode, because the source may be missing or newer, and it runs n
 import dis
 import functools
 import inspect
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import takewhile
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
@@ -31,10 +32,12 @@ class _Handler(NamedTuple):
     Attributes:
         clauses: the terms of each `except` clause.
         may_catch_all: whether it has a bare `except`, or belongs to a context manager.
+        raises: whether each clause contains a `raise`; a bare `except` adds a last entry.
     """
 
     clauses: list[list[_Term]]
     may_catch_all: bool
+    raises: list[bool]
 
 
 def caught_classes(frame: FrameType, offset: int | None) -> Iterator[type]:
@@ -42,6 +45,22 @@ def caught_classes(frame: FrameType, offset: int | None) -> Iterator[type]:
     for handler in _find_handlers(frame.f_code, offset):
         for clause in handler.clauses:
             yield from _resolve_clause(clause, frame)
+
+
+def continues_after(frame: FrameType, offset: int, classes: Collection[type]) -> bool:
+    """Tell whether an error at an instruction reaches an `except` clause that has no `raise`.
+
+    `classes` are the error's class and its bases, so that broad clauses count too.
+    """
+    for handler in _find_handlers(frame.f_code, offset):
+        matches = [
+            any(cls in classes for cls in _resolve_clause(clause, frame))
+            for clause in handler.clauses
+        ]
+        first_match = [*matches, True].index(True)  # or the bare `except`, if there is one
+        if handler.raises[first_match : first_match + 1] == [False]:
+            return True
+    return False
 
 
 def may_catch_any(frame: FrameType, offset: int) -> bool:
@@ -89,20 +108,29 @@ def _read_handlers(code: CodeType) -> tuple[dict[int, _Handler], list[tuple[rang
 def _read_handler(instructions: Sequence[dis.Instruction], start: int) -> _Handler:
     """Read the clauses of the handler whose code begins at an index."""
     clauses: list[list[_Term]] = []
+    raises: list[bool] = []
     while (test := _find_test(instructions, start)) is not None:
         clauses.append(_read_terms(instructions[start:test]))
         jump = next(each for each in instructions[test:] if each.opname.startswith("POP_JUMP"))
         following = next(
             index for index, each in enumerate(instructions) if each.offset >= jump.argval
         )
+        raises.append(following <= test or _has_raise(instructions[test:following]))
         is_star = instructions[test].opname == "CHECK_EG_MATCH"
         # `except*` discards the empty match before it tries the next clause.
         is_discarding = is_star and instructions[following].opname == "POP_TOP"
         if following <= test:
-            return _Handler(clauses, may_catch_all=False)
+            return _Handler(clauses, may_catch_all=False, raises=raises)
         start = following + is_discarding
     first = next(each.opname for each in instructions[start:] if each.opname != "NOP")
-    return _Handler(clauses, may_catch_all=first in ("POP_TOP", "WITH_EXCEPT_START"))
+    if first == "POP_TOP":  # a bare `except`
+        body = takewhile(lambda each: each.opname != "RERAISE", instructions[start:])
+        raises.append(_has_raise(body))
+    return _Handler(clauses, first in ("POP_TOP", "WITH_EXCEPT_START"), raises)
+
+
+def _has_raise(instructions: Iterable[dis.Instruction]) -> bool:
+    return any(instruction.opname == "RAISE_VARARGS" for instruction in instructions)
 
 
 def _find_test(instructions: Sequence[dis.Instruction], start: int) -> int | None:

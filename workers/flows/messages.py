@@ -140,6 +140,7 @@ class Sleep(msgspec.Struct, frozen=True, array_like=True):
         jobs: the end of all jobs in any of these lists.
         knows_cancel: whether it has seen a cancellation request, which then does not wake it.
         failed_step: the last attempt of a step whose retry it waits for.
+        catches_failure: whether it continues if any of the `jobs` is dead.
     """
 
     due_unix_ms: int = 0
@@ -147,6 +148,7 @@ class Sleep(msgspec.Struct, frozen=True, array_like=True):
     jobs: tuple[tuple[str, ...], ...] = ()
     knows_cancel: bool = False
     failed_step: Attempt | None = None
+    catches_failure: bool = False
 
 
 class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):

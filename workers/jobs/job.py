@@ -19,6 +19,7 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.encoded import START as ENCODED_START
+from coord.workers.jobs.fields.failing import Failing
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.fields.private_fields import public_fields, without_private
 from coord.workers.jobs.fields.stage_note import StageNote
@@ -360,6 +361,9 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     _resumed_revision: int = 0  # it passes earlier stops
     _unanswered_unix_ms: Annotated[int, Since(9, is_optional=True)] = 0  # see `unanswered`
     _turn: Annotated[Turn | None, Since(9, is_optional=True)] = None
+    _failing: Annotated[Failing | None, Since(9, is_optional=True)] = None
+    # The number of the snooze in which it waits for jobs whose failure it catches.
+    _catching_snooze: Annotated[int, Since(9, is_optional=True)] = 0
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         retry_for: Duration = ALIAS

@@ -11,13 +11,14 @@ from enum import Enum
 from functools import cached_property
 from itertools import compress
 from operator import is_not
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 from attrs import define, evolve
 
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten, decode_as
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import (
@@ -278,6 +279,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
     _outdated_by: str = ""
     # The run that has replaced it, if a person has decided that it continues anyway.
     _continues_despite: str = ""
+    _lacks_turn: Annotated[bool, Since(9)] = False  # see `turns`
 
     @property
     def title(self) -> str:

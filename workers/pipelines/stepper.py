@@ -15,6 +15,7 @@ from coord.errors import Misuse
 from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, RangeReply, TxnOp
+from coord.workers.gates.conditions import Drained
 from coord.workers.gates.windows import Opening, own_opening_key
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
@@ -64,8 +65,10 @@ from coord.workers.pipelines.stage_jobs import JOBS_AT_ONCE, JobsGone, RetryChil
 from coord.workers.pipelines.stage_reset import clear_stage
 from coord.workers.pipelines.starting_stages import StageStarts, check_starts
 from coord.workers.pipelines.stops import failed_stages, failure_cause
+from coord.workers.pipelines.turns import plan_turn
 from coord.workers.pipelines.unchanged_runs import is_baseline_valid
 from coord.workers.steward.chore import Tenure
+from coord.workers.steward.failing_jobs import retry_queue_early
 
 # The most jobs that one step cancels or retries, because other pipelines wait meanwhile.
 JOBS_A_STEP = 1024
@@ -89,6 +92,7 @@ class _Snapshot:
         observed: the external conditions of each stage's gate, once they have been read.
         source_records: operations that record the input of the stages that stop waiting.
         starts: what the other runs of its scheduled time mean for the stages that open.
+        turn_ops: operations that take or give up its schedule's turn.
     """
 
     id: str
@@ -98,6 +102,7 @@ class _Snapshot:
     observed: Mapping[str, StageObservation] = field(factory=dict, kw_only=True)
     source_records: tuple[TxnOp, ...] = field(default=(), kw_only=True)
     starts: StageStarts = field(factory=StageStarts, kw_only=True)
+    turn_ops: tuple[TxnOp, ...] = field(default=(), kw_only=True)
 
 
 class Stepper:
@@ -117,6 +122,7 @@ class Stepper:
         self._places = PipelinePlaces(job_space.places)
         self._cancel_requested: dict[str, set[str]] = {}
         self._limited_queues: set[str] = set()
+        self._awaited_queues: dict[str, set[str]] = {}
         self._notes = JobNotes(job_space)
         self._decoded_runs: dict[str, tuple[bytes, Run]] = {}
         """Each pipeline's last run with its encoded form, to avoid decoding it again."""
@@ -185,12 +191,21 @@ class Stepper:
             new_run = advance(spec, run, facts)
         # No later plan may open a stage that this check has not seen.
         starts = await check_starts(self._job_space, snapshot.id, spec, run, new_run, facts)
-        snapshot = evolve(snapshot, starts=starts)
         run = starts.with_rejections(run)
         if starts.held or starts.rejected:
             # Plan again without the stages that must not start by themselves.
             facts = evolve(facts, held=starts.held)
             new_run = advance(spec, run, facts)
+        turn = await plan_turn(self._job_space, snapshot.id, spec, run, new_run, observations)
+        if turn.must_wait:
+            starts = evolve(starts, held=frozenset(run.stages))
+            facts = evolve(facts, held=starts.held)
+            new_run = advance(spec, run, facts)
+        run = turn.apply(run)
+        new_run = turn.apply(new_run)
+        starts = evolve(starts, guards=(*starts.guards, *turn.guards))
+        snapshot = evolve(snapshot, starts=starts, turn_ops=turn.ops)
+        await self._retry_awaited_jobs(snapshot)
         done_waiting = _find_stages_done_waiting(snapshot, new_run)
         if len(done_waiting) > GATES_A_STEP:
             # Plan again with only the first gates. The next step handles the others.
@@ -220,6 +235,22 @@ class Stepper:
             await self._give_up_turn(snapshot, new_run)
         elif starts.held:  # the progress of another run does not wake this one
             self._schedule_check(snapshot.id, now_unix_ms + ASK_AGAIN_MS)
+
+    async def _retry_awaited_jobs(self, snapshot: _Snapshot) -> None:
+        """Retry some failing jobs of a queue early when a stage begins to wait for it to drain."""
+        queues = {
+            leaf.queue
+            for observation in snapshot.observed.values()
+            for leaf, state in observation.states.items()
+            if isinstance(leaf, Drained) and not state.holds
+        }
+        if queues:
+            run = snapshot.run
+            times = (run.started_unix_ms, *(stage.since_unix_ms for stage in run.stages.values()))
+            known_queues = self._awaited_queues.setdefault(snapshot.id, set())
+            for queue in sorted(queues - known_queues):
+                await retry_queue_early(self._tenure, queue, max(times))
+                known_queues.add(queue)
 
     async def _give_up_turn(self, snapshot: _Snapshot, run: Run) -> None:
         """Let a schedule start other runs once a replaced run has stopped between two stages."""
@@ -474,6 +505,7 @@ class Stepper:
             snapshot, new_run, extra_guards, extra_ops
         )
         new_run, events = await self._announce_failures(snapshot.id, new_run)
+        turn_ops = () if new_run.state in RUN_ENDED else snapshot.turn_ops
         run_ops = noting(self._places, snapshot.id, new_run)  # stores or finalises the run
         run_ops += await self._build_repaired_failure_ops(snapshot.id, new_run)
         reply = await self._job_space.client.txn(
@@ -484,7 +516,7 @@ class Stepper:
                 *extra_guards,
                 *snapshot.starts.guards,
             ],
-            [*run_ops, *events, *notices, *marker_deletions, *extra_ops],
+            [*run_ops, *turn_ops, *events, *notices, *marker_deletions, *extra_ops],
             failure_reads,
         )
         if reply.succeeded:
@@ -573,6 +605,7 @@ class Stepper:
         """Drop all cached data of a pipeline that has ended. The store is not changed."""
         self._view.forget(pipeline)
         self._decoded_runs.pop(pipeline, None)
+        self._awaited_queues.pop(pipeline, None)
         self._notes.forget(pipeline)
         self._cancel_requested.pop(pipeline, None)
 

@@ -5,6 +5,7 @@ chore          shared parts of all chores, also of those in other packages
 bulk_reads     reads many adjacent keys as one range
 due, spawns    the chores for delayed jobs and for pending spawns
 retry_turns    keeps due retries from overtaking newer jobs; a part of `due`
+failing_jobs   the chore that wakes retries when their outage ends
 fan_outs       the chore that enqueues large numbers of spawned jobs
 run_jobs       the chore that cleans up the index of the jobs that runs have spawned
 receipts       the chore that keeps the ids of outbox rows valid

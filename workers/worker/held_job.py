@@ -595,7 +595,9 @@ def _wait_for_person(held: HeldJob, worker: str, now_unix_ms: int, log: str) -> 
     """Delay a job indefinitely, or until its total limit. It gets a new retry period afterwards."""
     attempts_max = held.attempt + retry_time.CRASHES_MAX
     held.update_job(
-        msgspec.structs.replace(held.job, attempts_max=attempts_max, retry_until_unix_ms=0)
+        msgspec.structs.replace(
+            held.job, attempts_max=attempts_max, retry_until_unix_ms=0, _failing=None
+        )
     )
     code = cause_codes.KEY_EXPIRED
     attempt = _build_failed_attempt(held, unanswered.CAUSE, worker, now_unix_ms, log, code)

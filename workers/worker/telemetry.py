@@ -176,6 +176,7 @@ def count_attempts(
     elif isinstance(decision, RetryLater):
         counts = statistics.attempt(queue, job, started_unix_ms, decision.attempt.ended_unix_ms)
         counts.retried += 1
+        statistics.failed(held.id, job, decision.attempt.ended_unix_ms)
         if decision.attempt.number == 1:
             counts.note_new_failure(decision.attempt.ended_unix_ms)
     elif isinstance(decision, SnoozeUntil):

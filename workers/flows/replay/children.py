@@ -65,6 +65,7 @@ from coord.workers.flows.values import type_by_fields
 from coord.workers.functions.arguments import Signature
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
+from coord.workers.jobs.errors import JobFailed
 from coord.workers.jobs.fields.encoded import is_marked
 from coord.workers.jobs.fields.type_notes import has_sent_objects, warn_of_lost_types
 from coord.workers.jobs.job import (
@@ -369,7 +370,8 @@ class Children:
                     )
                 pending = tuple(str(job) for job in jobs.values() if job not in end_times)
                 job_lists = tuple((job,) for job in pending) if is_any else (pending,)
-                wait = Wait(record.due_unix_ms, jobs=job_lists)
+                catches_failure = self._run.find_handlers().continue_after(JobFailed)
+                wait = Wait(record.due_unix_ms, jobs=job_lists, catches_failure=catches_failure)
                 if (yield from self._patience.wait_in_slot(wait)):
                     continue
                 note = f"for job {pending[0]}" + (

@@ -7,7 +7,7 @@ from types import CodeType, FrameType, TracebackType
 
 from attrs import evolve, frozen
 
-from coord.workers.flows.except_clauses import caught_classes, may_catch_any
+from coord.workers.flows.except_clauses import caught_classes, continues_after, may_catch_any
 from coord.workers.flows.source import OURS
 
 
@@ -48,6 +48,12 @@ class Handlers:
         outer = [(frame, None if also_later else frame.f_lasti) for frame in self.outer_frames]
         caught = (*caught_classes(*place) for place in (*self.places, *outer))
         return not set(classes).isdisjoint(caught)
+
+    def continue_after(self, error_class: type[BaseException]) -> bool:
+        """Tell whether an error is gathered, or reaches any clause that has no `raise`."""
+        places = (*self.places, *((frame, frame.f_lasti) for frame in self.outer_frames))
+        classes = error_class.__mro__
+        return self.is_gathered or any(continues_after(*place, classes) for place in places)
 
     def may_catch_unnoticed(self, *, is_mistake: bool) -> bool:
         """Tell whether a broad handler, or code that awaits the task, might catch the error.

@@ -6,7 +6,7 @@ also while it waits for a time or a retry. The steward admits only the first job
 job stays in line until it is replayed or deleted, unless it is to be skipped.
 
 The children of `flow.fan_out` share an order key with a width: that many jobs at the start of its
-line are admitted.
+line are admitted. A child with default retries leaves that line at its fifth failure.
 
 The limit of a debounce key has a line too. A durable function is in it from
 its start to its end, and meanwhile no job outside the line is admitted.
@@ -87,6 +87,11 @@ def width_of(limit: str) -> int:
     """Return how many jobs a built-in limit allows at a time."""
     fan_out = _FAN_OUT.fullmatch(limit)
     return int(fan_out[1]) if fan_out else 1
+
+
+def is_in_fan_out(job: Job) -> bool:
+    """Tell whether a job's order key is only the window of a fan-out."""
+    return bool(_FAN_OUT.fullmatch(order_limit(job)))
 
 
 def with_order(limits: tuple[str, ...], order: Order | None) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ encoded, bad_arguments         arguments that codecs have encoded, or that do no
 depth                          the limit on the nesting of values
 cause_codes                    why an attempt or a job ended, independently of the message
 tracebacks, secret_patterns    the line that names an error; what to hide in it
+failing                        what a job with default retries stores about its failures
 stage_note                     what the steward tells a job about its pipeline stage
 stored_fields, unknown_fields  the format level of a field; keeping those of newer releases
 type_notes                     the classes and unset fields that a value's plain form loses

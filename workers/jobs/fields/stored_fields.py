@@ -82,7 +82,7 @@ def _list_level_fields(kind: type[msgspec.Struct]) -> tuple[tuple[str, int | Non
     return tuple(
         (field.name, since(field.type), _get_default(field))
         for field in msgspec.structs.fields(kind)
-        if (since(field.type) and not _is_optional(field.type)) or _has_struct(field.type)
+        if (since(field.type) or _has_struct(field.type)) and not _is_optional(field.type)
     )
 
 

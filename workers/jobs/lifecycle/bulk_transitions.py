@@ -65,7 +65,7 @@ def can_end_many(job: Job) -> bool:
     """Tell whether `end_many` can finish a successful job: only limits and its run may index it."""
     if job.unique or job.expires_unix_ms or job.group or job.is_durable or job.partition:
         return False
-    if job._spawned_in and job.history:  # its run may list it as retrying
+    if job.history and (job._spawned_in or job._failing):  # an index may list it as failing
         return False
     return SCHEDULE_RULE not in job.headers and (not job.limits or _are_simple(job.limits))
 

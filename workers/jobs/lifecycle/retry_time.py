@@ -20,6 +20,7 @@ you edit its `max_attempts`, that number replaces the period.
 A job that states no retry option is *patient*. It starts with five attempts. For six hours, each
 failure that may pass leaves it five more. A bug or a crash adds none, so five of those in a row are
 fatal. Patience ends earlier when the job expires, or at the time that its schedule has set.
+`lone_failures` decides whether other work waits that long.
 """
 
 from collections.abc import Callable, Mapping
@@ -35,6 +36,7 @@ from coord.workers.jobs.run_info import run_of
 CRASHES_MAX = 5  # in a row
 EXTRA_WAIT_MS = 1_000
 PATIENCE_MS = 6 * 3_600_000
+WAIT_MS_PER_FAILURE = 100  # bounds a job that chooses its waits to about 650 attempts
 
 
 def is_timed(job: Job) -> bool:
@@ -65,7 +67,7 @@ def wait_ms_min(job: Job, attempt: int) -> int:
     Without a minimum, a job could fail at full speed for the whole of its retry period.
     """
     if is_beyond_plain_attempts(job, attempt):
-        return wait_ms(job.backoff, attempt, lambda: 1.0)
+        return attempt * WAIT_MS_PER_FAILURE
     is_extra = job.retry_for_ms and attempt >= by_backoff(job)
     return min(job.backoff.base_ms, EXTRA_WAIT_MS) if is_extra else 0
 
@@ -74,6 +76,10 @@ def backoff_wait_ms(job: Job, attempt: int, now_unix_ms: int, draw: Callable[[],
     """Return the wait after a failed attempt. A patient job waits no longer than its patience."""
     full_ms = wait_ms(job.backoff, attempt, draw)
     if is_beyond_plain_attempts(job, attempt):
+        if (failing := job._failing) and failing.early_retries:  # they postpone no other attempt
+            full_ms = wait_ms(job.backoff, max(attempt - failing.early_retries, 1), draw)
+            if failing.regular_due_unix_ms > now_unix_ms:
+                full_ms = failing.regular_due_unix_ms - now_unix_ms
         return min(full_ms, max(0, _retry_end_unix_ms(job, attempt, now_unix_ms) - now_unix_ms))
     return full_ms
 
@@ -119,7 +125,7 @@ def restart_retry_window(job: Job) -> Job:
     """Return the job with its full retry period again, when its attempts are reset."""
     if not is_timed(job):
         return job
-    return replace(job, attempts_max=by_backoff(job), retry_until_unix_ms=0)
+    return replace(job, attempts_max=by_backoff(job), retry_until_unix_ms=0, _failing=None)
 
 
 def with_retry_for(job: Job, retry_for_ms: int) -> Job:

@@ -14,6 +14,7 @@ Under ``group/@spawned/``, where RUN is SCHEDULE/NUMBER-DUE:
     stop/RUN              no job of the run may start                  value: the reason
     resume/RUN/KIND       the steward is to enqueue the "stopped" or the "failed" jobs again
     fan-out/RUN/ID        jobs that job ID has spawned wait in pages   value: FanOut
+    call/SCHEDULE/HASH    the latest run in which this call keeps failing   value: its DUE
     page/ID/TOKEN/N       such a page; see `operations.fan_outs`
 
 The transaction that changes a job also changes its entry. A job that succeeds leaves none, so the
@@ -146,6 +147,10 @@ class SpawnedKeys:
     def pages(self, parent: str, token: int) -> bytes:
         """Return the prefix of the pages that a job has spawned under one claim."""
         return self.folder("page") + f"{parent}/{token:016x}/".encode()
+
+    def call(self, schedule: str, digest: str) -> bytes:
+        """Return the key, under a lease, with the latest run in which a call keeps failing."""
+        return self.places.spawned + f"call/{schedule}/{digest}".encode()
 
     def run_in(self, key: bytes) -> str:
         """Return the run that a key belongs to, which must not be that of a page."""

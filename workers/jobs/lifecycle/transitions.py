@@ -48,7 +48,14 @@ from coord.workers.jobs.job import (
     rank,
 )
 from coord.workers.jobs.keys import Places, QueueKeys
-from coord.workers.jobs.lifecycle import attempts, partition_records, run_jobs, unanswered
+from coord.workers.jobs.lifecycle import (
+    aside_jobs,
+    attempts,
+    partition_records,
+    retry_time,
+    run_jobs,
+    unanswered,
+)
 from coord.workers.jobs.lifecycle.durable import FlowKeys, is_interrupted, mark_restarted
 from coord.workers.jobs.lifecycle.error_kinds import (
     build_index_error_op,
@@ -688,7 +695,7 @@ def end_steps(  # noqa: C901 - one test for each index
     queue_keys = places.queue(job_id.queue)
     item = job_id.item.encode()
     encoded_id = str(job_id).encode()
-    operations: list[TxnOp] = []
+    operations = aside_jobs.build_end_ops(places, job_id, job) if job._failing else []
     if ending.state is State.DEAD:
         operations.append(ops.put(queue_keys.done + item, encode_outcome(ending)))
         operations.append(ops.put(queue_keys.dead + item, encode_job(job)))
@@ -797,7 +804,11 @@ def retry(
     The transaction fails if the claim is stale, or if cancellation was requested; then cancel the
     job.
     """
-    return put_off(places, job_id, job.with_attempt(attempt), worker, token, due_ms)
+    txn = put_off(places, job_id, job.with_attempt(attempt), worker, token, due_ms)
+    if order.is_in_fan_out(job) and retry_time.is_beyond_plain_attempts(job, attempt.number):
+        # It frees its place in the window. The limit still counts it whenever it is admitted.
+        return PendingTxn(txn.compare, (*txn.ops, *order.build_leave_line_ops(places, job_id, job)))
+    return txn
 
 
 def snooze(
@@ -895,6 +906,7 @@ def put_off(
             due_put(places, due_ms, job_id, DueKind.RUN),
             *release_ops,
             *error_index_ops,
+            *aside_jobs.build_wait_ops(places, job_id, job),
         ),
     )
 

@@ -10,6 +10,7 @@ old_children               keeps child jobs of an earlier run from overwriting n
 receipts                   idempotency keys, which make a request safe to repeat
 ids                        finds the job for the id of a row in an outbox
 filling                    marks that only some jobs of a batch are enqueued yet
+early_retries              shortens the wait of a failing job that other work waits for
 wakeup, signals            resume a waiting job
 moves                      gives a job another queue or priority
 cancellation, purge        end one job; remove many

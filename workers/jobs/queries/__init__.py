@@ -6,6 +6,7 @@ listing, search, newest  the jobs of one queue or of several, in bounded pages
 waits                    waits for jobs to finish, using watches
 queues, queue_patterns   queues as a whole, and those that match a pattern
 error_groups             dead and retrying jobs by their kind of error
+aside_jobs               whether a queue has jobs that have stepped aside
 error_details            a group's first failure and messages
 child_progress           how many children of a durable function have ended
 run_progress             how many of the jobs that a schedule's run has spawned have ended

@@ -19,12 +19,13 @@ from coord.workers.flows.recorder import Recorder
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel
-from coord.workers.jobs.lifecycle import attempts, retry_time, unanswered
+from coord.workers.jobs.lifecycle import attempts, lone_failures, retry_time, unanswered
 from coord.workers.jobs.states import State
 from coord.workers.limits.pauses import pause_limit
 from coord.workers.worker.claiming.intake import Intake
 from coord.workers.worker.committing.data_versions import VersionRecorder
 from coord.workers.worker.committing.decision_writer import DecisionWriter
+from coord.workers.worker.committing.failure_facts import read_and_judge
 from coord.workers.worker.committing.runaway_guard import RunawayGuard
 from coord.workers.worker.held_job import (
     WORKER_STOPPED,
@@ -172,8 +173,8 @@ class Outcomes:
         if isinstance(outcome, Failed) and is_shared_crash:
             decision = spared(held, outcome, self._name, now_unix_ms) or decision
         if isinstance(outcome, Failed) and isinstance(decision, RetryLater):
-            self._adjust_attempts(held, outcome, now_unix_ms, decision.due_unix_ms)
-        if isinstance(outcome, Snoozed) and outcome.pause:
+            self._settle_retry(held, outcome, decision, now_unix_ms)
+        elif isinstance(outcome, Snoozed) and outcome.pause:
             held.decide(decision)
             self._context.spawn(self._pause_and_settle(held, outcome, decision))
         else:
@@ -182,6 +183,31 @@ class Outcomes:
             is_fatal = isinstance(decision, End) and decision.ending.state is State.DEAD
             if is_fatal or isinstance(decision, RetryLater):
                 self._pool.hooks.report_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
+
+    def _settle_retry(
+        self, held: HeldJob, outcome: Failed, retry: RetryLater, now_unix_ms: int
+    ) -> None:
+        """Settle a retry. One of the default retries may first need a verdict."""
+        self._adjust_attempts(held, outcome, now_unix_ms, retry.due_unix_ms)
+        is_default_retry = held.job.backoff.patient and held.flow is None
+        if is_default_retry and _may_pass(held, outcome) and not outcome.has_crashed:
+            failure = lone_failures.Failure(
+                held.attempt, now_unix_ms, retry.due_unix_ms, is_wait_stated=outcome.after_ms >= 0
+            )
+            held.update_job(lone_failures.note_failure(held.job, failure))
+            if lone_failures.needs_verdict(held.job, failure):
+                held.decide(retry)
+                self._context.spawn(self._judge_and_settle(held, failure, retry))
+                return
+        self._settle(held, retry)
+
+    async def _judge_and_settle(
+        self, held: HeldJob, failure: lone_failures.Failure, retry: RetryLater
+    ) -> None:
+        judge = partial(read_and_judge, self._context.job_space, held, failure)
+        job, due_unix_ms = await until_answered(judge)
+        held.update_job(job)
+        self._settle(held, RetryLater(retry.attempt, due_unix_ms))
 
     def _adjust_attempts(
         self, held: HeldJob, failure: Failed, now_unix_ms: int, due_unix_ms: int

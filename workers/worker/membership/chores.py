@@ -18,6 +18,7 @@ from coord.workers.schedules.scheduler.deadlines import DeadlineChore
 from coord.workers.schedules.scheduler.requested_runs import RunRequestChore
 from coord.workers.steward.chore import Chore
 from coord.workers.steward.due import DueChore
+from coord.workers.steward.failing_jobs import FailingJobsChore
 from coord.workers.steward.fan_outs import FanOutChore
 from coord.workers.steward.log_retention import LogRetentionChore
 from coord.workers.steward.receipts import ReceiptChore
@@ -29,6 +30,7 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
     """Return all chores of the steward."""
     return (
         DueChore(timer),
+        FailingJobsChore(timer),
         SpawnChore(timer),
         FanOutChore(timer),
         RunJobsChore(timer),

@@ -1,0 +1,136 @@
+"""Lets a run give up its schedule's turn while a dead job of its partitions closes its gate.
+
+Only a person can open such a gate, and later runs do not need this one. But runs may share a
+staging area, so this applies only to a run that has started no stage, and it needs the turn again
+before it starts one. A run that only waits for input keeps its turn.
+
+A returning run may share the turn with runs that have not started, because those might always be
+waiting for input. Its key is then marked, and they do not start until it has ended.
+"""
+
+import msgspec
+from attrs import frozen
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.protocol.requests import Compare, TxnOp
+from coord.recipes.mirror import read_all
+from coord.recipes.parts.paging import read_keys
+from coord.workers.gates.conditions import Leaf, NoneDead, QueueSize, holds_if
+from coord.workers.gates.partitions import partition_leaves
+from coord.workers.gates.run_reads import read_schedule_as
+from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle.partition_records import PartitionState
+from coord.workers.jobs.lifecycle.transitions import unchanged_since
+from coord.workers.pipelines.gating.stage_observation import StageObservation
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.plan import find_stages_at_gates
+from coord.workers.pipelines.run import Run, RunState, decode_run
+from coord.workers.pipelines.spec import Pipeline, Stage
+
+TURNS_LEVEL = 9
+RETURNED = b"returned"
+
+
+@frozen
+class TurnChange:
+    """What a step of a pipeline does with its schedule's turn.
+
+    Attributes:
+        must_wait: whether the step must not open a stage, because another run has the turn.
+        lacks_turn: the new value of `Run._lacks_turn`; None to keep it.
+        guards, ops: for the step's transaction.
+    """
+
+    must_wait: bool = False
+    lacks_turn: bool | None = None
+    guards: tuple[Compare, ...] = ()
+    ops: tuple[TxnOp, ...] = ()
+
+    def apply(self, run: Run) -> Run:
+        """Return the run with this change."""
+        return run if self.lacks_turn is None else replace(run, _lacks_turn=self.lacks_turn)
+
+
+class _Schedule(msgspec.Struct, frozen=True):
+    overlap: str = ""
+
+
+async def plan_turn(
+    job_space: JobSpace,
+    pipeline: str,
+    spec: Pipeline,
+    before: Run,
+    after: Run,
+    observed: dict[str, StageObservation],
+) -> TurnChange:
+    """Decide whether the step from `before` to `after` gives up the turn, takes it, or waits."""
+    if not after.schedule or after.may_overlap or after.state is not RunState.RUNNING:
+        return TurnChange()
+    has_partition_gate = any(partition_leaves(stage.gate) for stage in spec.stages)
+    if not (has_partition_gate or before._lacks_turn):
+        return TurnChange()
+    if _has_started(after):
+        is_starting = before._lacks_turn or not _has_started(before)
+        return await _plan_start(job_space, pipeline, before) if is_starting else TurnChange()
+    stages = find_stages_at_gates(spec, after)
+    is_closed = [_is_closed_by_dead_job(stage, observed.get(stage.name)) for stage in stages]
+    if is_closed and all(is_closed):
+        return await _plan_giving_up(job_space, pipeline, after)
+    return TurnChange()
+
+
+def _has_started(run: Run) -> bool:
+    return any(stage.opened_unix_ms or stage.has_started for stage in run.stages.values())
+
+
+def _is_closed_by_dead_job(stage: Stage, observation: StageObservation | None) -> bool:
+    """Tell whether a gate would stay closed even if all its other conditions became true."""
+    if stage.gate is None or observation is None:
+        return False
+
+    def may_become_true(leaf: Leaf) -> bool:
+        if not isinstance(leaf, NoneDead | QueueSize) or leaf not in observation.partitioned:
+            return True
+        state = observation.states[leaf]
+        failed = len(observation.tallies[leaf.queue].by_state[PartitionState.FAILED])
+        if isinstance(leaf, NoneDead):
+            return state.holds or not failed
+        # A count that would also be short without the failures is waiting for input.
+        return state.holds or leaf.place != "done" or state.value + failed < state.target
+
+    return not holds_if(stage.gate, may_become_true)
+
+
+async def _plan_giving_up(job_space: JobSpace, pipeline: str, run: Run) -> TurnChange:
+    client = job_space.client
+    turn_key = job_space.places.schedule_unique(run.schedule) + pipeline.encode()
+    if not (await client.get(turn_key)).kvs or not await job_space.levels.is_reached(TURNS_LEVEL):
+        return TurnChange()
+    if run._lacks_turn:  # a repair has given it the turn again; the next step gives that up
+        return TurnChange(lacks_turn=False)
+    schedule = await read_schedule_as(client, job_space.places, run.schedule, _Schedule)
+    if schedule is None or schedule.overlap == "cancel_old":  # the next run cancels the holder
+        return TurnChange()
+    return TurnChange(lacks_turn=True, ops=(ops.delete(turn_key),))
+
+
+async def _plan_start(job_space: JobSpace, pipeline: str, run: Run) -> TurnChange:
+    """Decide whether a run may open its first stage."""
+    prefix = job_space.places.schedule_unique(run.schedule)
+    own_key = prefix + pipeline.encode()
+    turns, revision = await read_all(job_space.client, prefix, prefix=True)
+    others = [kv for key, kv in turns.items() if key != own_key]
+    if any(kv.value == RETURNED for kv in others):
+        return TurnChange(must_wait=True)
+    if not run._lacks_turn:
+        return TurnChange(guards=(unchanged_since(prefix, revision),))
+    places = PipelinePlaces(job_space.places)
+    keys = [places.run(kv.key.removeprefix(prefix).decode(errors="replace")) for kv in others]
+    guards = [unchanged_since(prefix, revision)]
+    for kv in await read_keys(job_space.client, keys):
+        other = decode_run(kv.value) if kv else None
+        if kv is None or other is None or _has_started(other):
+            return TurnChange(must_wait=True)
+        guards.append(ops.modified(kv.key, "==", kv.mod_revision))
+    return TurnChange(lacks_turn=False, guards=tuple(guards), ops=(ops.put(own_key, RETURNED),))
