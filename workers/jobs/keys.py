@@ -45,7 +45,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/GROUP/ended/ID       a job of the group that has ended          value: JobOutcome
     group/GROUP/kept/ID        one that was cancelled or expired, for replay   value: Job, or none
     group/@error/Q/KIND/STATE/MS/ITEM   a dead or retrying job, by its error   value: ErrorKind
-    group/@turn/LINE/AHEAD/ITEM   a due retry that waits for an earlier job   value: TurnEntry
+    group/@turn/LINE/REV/ITEM   a due retry that waits for an earlier job   value: TurnEntry
     group/@aside/Q/ITEM        a failing job that holds up no other work; see `aside_jobs`
     group/@run/SCHEDULE/N      how a run of a schedule has ended          value: RunOutcome
     group/@run/SCHEDULE/N/steps   whether durable functions have recorded steps in that run

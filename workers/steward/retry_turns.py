@@ -226,7 +226,7 @@ class TurnJudge:
             line = self._places.turns + digest.hexdigest()[:16].encode() + b"/"
             # An older job needs no protection, because it sorts before this one anyway.
             if tail and tail[0].key > prefix + item and self._turns.has_room(line):
-                key = b"%s%s/%s" % (line, tail[0].key.removeprefix(prefix), item)
+                key = b"%s%016x/%s" % (line, revision, item)  # so that the oldest turn is first
                 entry = TurnEntry(
                     queue, due.job.item, tail[0].key.decode(), tail[0].create_revision
                 )

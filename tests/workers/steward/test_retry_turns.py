@@ -142,6 +142,23 @@ async def test_a_retry_does_not_wait_for_the_jobs_of_its_order_key():
         assert await drain(world) == ["retry", "next"]
 
 
+@in_loop
+async def test_entries_are_ordered_by_their_turn_and_not_by_the_job_ahead():
+    world = JobWorld()
+    async with at_work(world, DueChore):
+        first = await enqueue_retry(world)
+        await world.enqueue(Job("waiting"))
+        cancelled = await world.enqueue(Job("cancelled"))
+        await world.advance(1000)
+    (entry,) = (await world.client.get(world.places.turns, prefix=True)).kvs
+    await JobStore(world.client, world.places, world.timer).cancel(cancelled)
+    async with at_work(world, DueChore):
+        (same_entry,) = (await world.client.get(world.places.turns, prefix=True)).kvs
+        assert same_entry.key == entry.key  # it keeps its position among the entries
+        assert same_entry.key.endswith(first.item.encode())
+        assert await drain(world) == ["waiting", "retry"]
+
+
 @pytest.mark.parametrize("seed", range(5))
 @in_loop
 async def test_no_retry_overtakes_a_new_job_that_was_waiting_when_it_became_due(seed):
