@@ -232,8 +232,13 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
 
     @property
     def owes_all(self) -> bool:
-        """Whether it needs a run for every time or period, including those during a pause."""
+        """Whether it needs a run for every time or period, unless a person has stopped it."""
         return owes_all(self.overlap.value, self.covers)
+
+    @property
+    def owes_pauses(self) -> bool:
+        """Whether the times of an indefinite pause run when that pause ends."""
+        return self.overlap is Overlap.QUEUE_ALL
 
     @property
     def keeps_overdue_times(self) -> bool:

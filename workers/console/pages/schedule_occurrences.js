@@ -24,6 +24,7 @@ const ACTIONS = {
 const ROW_ACTIONS = {
   planned: ["skip", "move"],
   overdue: ["send", "skip"],
+  waiting: ["skip"],
   paused: ["move"],
   skipped: ["send", "move"],
   failed: ["send", "move"],
@@ -34,6 +35,11 @@ const ROW_ACTIONS = {
 
 /** The outcome of a line as the page shows it. */
 export const outcomeOf = (line) => (line.is_overdue ? "overdue" : line.outcome);
+
+const isPast = (line) => line.is_overdue || line.outcome === "waiting";
+
+/** A line that waits with a job has started, and is stopped on the job's page instead. */
+const usualActionsOf = (line) => (line.outcome === "waiting" && line.id ? [] : (ROW_ACTIONS[outcomeOf(line)] ?? []));
 
 const selected = new Map(); // lines by their occurrence, also on other pages of the list
 let filters = "";
@@ -55,7 +61,7 @@ const isSelectableInBulk = (line) => isSelectable(line) && !line.is_dropped;
 function actionsOf(line) {
   const isUpcoming = line.due_unix_ms > Date.now();
   return [
-    ...(ROW_ACTIONS[outcomeOf(line)] ?? []),
+    ...usualActionsOf(line),
     ["planned", "done", "unknown"].includes(line.outcome) && !line.is_overdue && "send",
     isUpcoming && line.outcome === "paused" && "skip",
     isUpcoming && (line.outcome === "skipped" || line.original_unix_ms > 0) && "restore",
@@ -137,7 +143,7 @@ async function selectAll({ count }) {
 /** The buttons that fit the outcome of one line. */
 export function rowButtons(line, page, tools) {
   const isRestorable = line.outcome === "skipped" && !line.note && line.due_unix_ms > Date.now();
-  const actions = isRestorable ? ["restore"] : (ROW_ACTIONS[outcomeOf(line)] ?? []);
+  const actions = isRestorable ? ["restore"] : usualActionsOf(line);
   const isMoved = line.outcome === "planned" && line.original_unix_ms > Date.now() && !line.is_overdue;
   // The line at the old time of a moved run cannot be selected, but can take the run back.
   if (line.outcome === "moved")
@@ -238,7 +244,7 @@ async function readLines(times = null) {
 
 /** Rejected occurrences stay selected. Returns whether the action was carried out. */
 async function act(action, lines, { zone }) {
-  const isIrreversible = action === "send" || (action === "skip" && lines.some((line) => line.is_overdue));
+  const isIrreversible = action === "send" || (action === "skip" && lines.some(isPast));
   const days = lines.map((line) => wallTime(line.due_unix_ms, zone).slice(0, 10)).sort();
   // Runs on several days keep their distance in days.
   const requestOf = ({ day, time, ...body }) =>

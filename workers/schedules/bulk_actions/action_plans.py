@@ -296,7 +296,7 @@ class Planner:
         ]
         if state := await self._read_state(old):
             count = count_owed(state)
-            if old.owes_all:
+            if old.owes_pauses:
                 count += count_due_times(old.rule, state.settled_unix_ms, now)
             warnings += [f"pending runs that start now: {count}"] if count else []
         return evolve(plan, warnings=tuple(warnings))

@@ -63,6 +63,7 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.schedules.scheduler.firing import edit_skip_event
 from coord.workers.schedules.scheduler.misses import build_edit_miss_ops, build_moved_miss_ops
+from coord.workers.schedules.scheduler.pending_intervals import is_owed
 from coord.workers.schedules.scheduler.plan import after_edit, is_settled_ahead
 from coord.workers.schedules.scheduler.stored_form import decode_state, encode_state
 from coord.workers.schedules.scheduler.unfinished_runs import read_unfinished_runs
@@ -402,7 +403,7 @@ class EditContext:
             check_known(spec.value, Schedule, f"schedule {name!r}")
         state = after_edit(old, old_state, new, now, occurrences)
         if author.what == "skip" and old and new and old_state:
-            _check_skip_in_time(old, new, state)
+            _check_skip_in_time(old, new, (old_state, state))
         if new is not None:
             _check_still_due(author.what, old, new, (old_state, state), now)
         # Build the history entry. It stores an imported row only if that differs from the result.
@@ -565,11 +566,14 @@ def _check_due_after(schedule: Schedule, unix_ms: int) -> None:
         raise NeverDue(f"{ERROR_TEXT[ErrorCode.INVALID_OPTION]}: {detail}")
 
 
-def _check_skip_in_time(old: Schedule, new: Schedule, state: ScheduleState) -> None:
-    """Raise Refused if the steward or this edit has already decided a newly skipped time."""
+def _check_skip_in_time(
+    old: Schedule, new: Schedule, states: tuple[ScheduleState, ScheduleState]
+) -> None:
+    """Raise Refused if a newly skipped time is already decided, and does not wait for its run."""
+    old_state, state = states
     for gap in {*gaps_of(new.rule)} - {*gaps_of(old.rule)}:
         due = next_due(old.rule, gap.first_unix_ms - 1)
-        if due and gap.covers(due) and due <= state.settled_unix_ms:
+        if due and gap.covers(due) and due <= state.settled_unix_ms and not is_owed(old_state, due):
             raise Refused(f"schedule {old.name} has just become due; nothing was skipped")
 
 

@@ -149,7 +149,7 @@ class Series:
     def is_undecided(self, due: int) -> bool:
         """Tell whether the time of an occurrence has come, but the steward has not seen it yet."""
         schedule = self.schedule
-        if schedule.paused and not schedule.owes_all:
+        if schedule.paused and not schedule.owes_pauses:
             return False
         return self.state.settled_unix_ms < due <= self.now_unix_ms and is_due(schedule.rule, due)
 

@@ -35,7 +35,6 @@ from coord.workers.schedules.scheduler.pending_intervals import is_owed
 from coord.workers.timetable.days import first_due_times
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.rules import Rule
-from coord.workers.timetable.timeline import owes_all
 from coord.workers.timetable.times import is_due, is_in_pause, late_skips
 
 Outcome = Literal["planned", "paused", "skipped", "moved", "missed"] | RunStatus
@@ -419,7 +418,7 @@ def _explain_time_without_run(
         return version_at_due, "skipped", ""
     # The scheduler has not yet decided about the times after `settled_unix_ms`.
     if due > state.settled_unix_ms and current.timing:
-        if current.timing.paused and owes_all(current.timing.overlap.value, current.timing.covers):
+        if current.timing.paused and current.timing.overlap is Overlap.QUEUE_ALL:
             return current, "paused", "it will run when the schedule is resumed"
         return current, "paused" if current.timing.paused else "planned", ""
     if due <= past.forgotten_unix_ms and not version_at_due.timing.paused:

@@ -64,6 +64,8 @@ class ScheduleCache:
         self.undecided: dict[str, int] = {}
         """The same for running actions. Never mutated, since `holds_back` compares identity."""
         self._held_back: set[str] = set()
+        self.loaded = asyncio.Event()
+        """Set once a check has been requested for every stored schedule."""
 
     async def follow(self) -> None:
         """Read all schedules and follow their changes, until cancelled.
@@ -86,6 +88,7 @@ class ScheduleCache:
                 self._update_spec(kv)
                 if number % YIELD_EVERY == 0:
                     await asyncio.sleep(0)
+            self.loaded.set()
             await first_of(
                 _follow(actions, lambda _: self._update_actions(actions)),
                 _follow(standings, self._on_active_run),

@@ -18,6 +18,7 @@ import asyncio
 import heapq
 from collections.abc import Sequence
 from functools import partial
+from itertools import batched
 from typing import Any
 
 import msgspec
@@ -78,6 +79,7 @@ from coord.workers.timetable.intervals import Cause, Interval
 
 RETRY_MS = 100  # after a refused step, usually because of a concurrent edit
 CHILDREN_CHECK_MS = 60_000  # while a backfill waits for old child jobs; each check reads all queues
+OUTAGE_MS = 60_000  # an agenda that is this far behind is processed in the order of its runs
 EXPIRY_CHECK_MS_MIN = 1_000
 BATCH_SCHEDULES = 64  # a batch of this size is decided in a few milliseconds
 IN_FLIGHT_MAX = 16  # batches that are sent concurrently
@@ -138,8 +140,13 @@ class _Scheduler:
     async def _process_agenda(self) -> None:
         """Process due schedules in batches, deciding the next batch while one is being sent."""
         in_flight: set[asyncio.Future[None]] = set()
+        await self._cache.loaded.wait()
+        await self._catch_up()
         try:
             while True:
+                soonest = self._agenda.soonest_unix_ms
+                if soonest is not None and soonest < self._timer.now_unix_ms() - OUTAGE_MS:
+                    await self._catch_up()
                 # Clear the event before reading the agenda, so that no later wakeup is lost.
                 self._wakeup.clear()
                 names = self._agenda.take(self._timer.now_unix_ms(), BATCH_SCHEDULES)
@@ -155,6 +162,23 @@ class _Scheduler:
             for batch in in_flight:
                 batch.cancel()
             await asyncio.gather(*in_flight, return_exceptions=True)
+
+    async def _catch_up(self) -> None:
+        """Process all due schedules, so that overdue runs start in the order of their times.
+
+        Otherwise yesterday's "close" could follow today's "open".
+        """
+        now = self._timer.now_unix_ms()
+        due_by_name = dict.fromkeys(self._agenda.take(now, len(self._agenda)), now)
+        for names in batched(list(due_by_name), BATCH_SCHEDULES, strict=False):
+            for snapshot in await self._load_snapshots(names):
+                self._cache.remember(snapshot)
+                step = snapshot.state and plan(snapshot.schedule, snapshot.state, None, None, now)
+                if step and step.fires:
+                    due_by_name[snapshot.schedule.name] = step.fires[0].due_unix_ms
+        oldest_first = sorted(due_by_name, key=due_by_name.__getitem__)
+        for names in batched(oldest_first, BATCH_SCHEDULES, strict=False):
+            await self._process_batch(names)
 
     async def _wait(
         self, in_flight: set[asyncio.Future[None]], *, for_room: bool
@@ -238,7 +262,7 @@ class _Scheduler:
             self._registered_revisions[name] = snapshot.revision
 
     async def _load_snapshots(self, names: Sequence[str]) -> list[ScheduleSnapshot]:
-        """Return the snapshots of these schedules, from the cache or else from the store.
+        """Return the snapshots of these schedules in order, from the cache or else the store.
 
         The edits of an abandoned bulk action are ignored. A schedule is omitted if it was removed,
         or if it must wait until such an action is rolled back.
@@ -253,6 +277,7 @@ class _Scheduler:
         if queues:
             from_store = await read_schedules(self._tenure.client, self._places, queues)
             snapshots += from_store.values()
+            snapshots.sort(key=lambda snapshot: names.index(snapshot.schedule.name))
         abandoned_actions = self._cache.half_done
         if not abandoned_actions:
             return snapshots

@@ -107,7 +107,7 @@ async def read_intervals(
     backfill_by_due = {interval.due_unix_ms: interval for interval in backfill_intervals}
     complete_unix_ms = complete_since(firings)
     zone = schedule.rule.zone
-    will_decide = not schedule.paused or schedule.owes_all
+    will_decide = not schedule.paused or schedule.owes_pauses
 
     def build_record(due: int, start: int) -> IntervalRecord:
         run = runs.get(last_run_by_due[due].firing.due_unix_ms) if due in last_run_by_due else None

@@ -4,13 +4,21 @@ Consecutive ones share a record, so the state stays small however far a schedule
 edit changes none of them. A backfill stores only the records that do not follow from its request.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from coord.workers.schedules.pauses.gaps import gaps_of, with_gaps
 from coord.workers.schedules.schedule import Backfill, Owed, Rule, ScheduleState
+from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.intervals import Cause, Interval
-from coord.workers.timetable.times import count_due_times, dues, interval_start, next_due
+from coord.workers.timetable.times import (
+    count_due_times,
+    dues,
+    interval_start,
+    next_due,
+    previous_due,
+)
 
 SPANS_MAX = 32  # each has its rule, which a calendar can make 20 KiB long
 
@@ -74,6 +82,31 @@ def with_only_first_owed(state: ScheduleState) -> ScheduleState:
         return state
     first = Owed(state.owed[0].first, first_owed(state))
     return replace(state, owed=(first,), skipped=state.skipped + count_owed(state) - 1)
+
+
+def without_skipped(state: ScheduleState, skips: Sequence[Gap]) -> ScheduleState:
+    """Return the state without some waiting times. The next interval includes each of them."""
+    spans: list[Owed] = []
+    earlier_starts: dict[int | None, int | None] = {}  # for an interval that follows a skipped one
+    for span in state.owed:
+        start = earlier_starts.get(span.first.previous_unix_ms, span.first.previous_unix_ms)
+        rule = span.rule and with_gaps(span.rule, (*gaps_of(span.rule), *skips))
+        first = span.first.due_unix_ms
+        if any(skip.covers(first) for skip in skips):
+            following = next_due(rule, first) if rule else None
+            if rule is None or following is None or following > span.last_unix_ms:
+                earlier_starts[span.last_unix_ms] = start
+                continue
+            if (paused := interval_start(rule, following)) > first:
+                start = paused
+            first = following
+        last = (previous_due(rule, span.last_unix_ms + 1) if rule else None) or first
+        earlier_starts[span.last_unix_ms] = last
+        interval = replace(span.first, due_unix_ms=first, previous_unix_ms=start)
+        spans.append(Owed(interval, last, rule if last > first else None))
+    if (coming := state.coming) and (start := earlier_starts.get(coming.previous_unix_ms)):
+        coming = replace(coming, previous_unix_ms=start)
+    return replace(state, owed=tuple(spans), coming=coming)
 
 
 def count_owed(state: ScheduleState) -> int:

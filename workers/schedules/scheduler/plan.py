@@ -44,6 +44,7 @@ from coord.workers.schedules.scheduler.pending_intervals import (
     with_only_first_owed,
     with_owed,
     without_first_owed,
+    without_skipped,
 )
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.relative_time import resolve_relative
@@ -52,6 +53,7 @@ from coord.workers.timetable.times import (
     dues,
     fire_unix_ms,
     interval_start,
+    late_skips,
     next_due,
     previous_due,
     unpaused,
@@ -180,7 +182,7 @@ def after_edit(
 
     A rule applies from its own edit until the next one. Earlier scheduled times that have not run
     are missed, and a pause has no scheduled times. With `MERGE`, the former are owed instead, and
-    with `Schedule.owes_all` both. An overdue occurrence is either owed or postponed, never both.
+    with `QUEUE_ALL` both. An overdue occurrence is either owed or postponed, never both.
 
     Args:
         old: the schedule before the edit; None if there was none.
@@ -198,11 +200,13 @@ def after_edit(
     will_be_active = new is not None and not new.paused
     state = _skip_unwanted_owed(state, new)
     if old and new and _changes_only_other_days(old, new, state, now_unix_ms):
-        return _join_intervals(state, old, new.rule)
+        skips = late_skips(old.rule, new.rule, max(now_unix_ms, state.settled_unix_ms))
+        state = _join_intervals(state, old, new.rule)
+        return without_skipped(state, skips) if skips else state
     missed = state.missed
-    if old and new and old.runs_however_late and (was_active or old.owes_all):
+    if old and new and old.runs_however_late and (was_active or old.owes_pauses):
         is_like_before = new.runs_however_late and (
-            new.owes_all if old.owes_all else will_be_active
+            new.owes_pauses if old.owes_pauses else will_be_active
         )
         if old.rule == new.rule and is_like_before:
             return state
@@ -222,7 +226,7 @@ def after_edit(
     ):
         return state
     # The old rule's undecided times up to now will never run.
-    if old is not None and (was_active or old.owes_all):
+    if old is not None and (was_active or old.owes_pauses):
         missed += count_due_times(old.rule, state.settled_unix_ms, now_unix_ms)
     # Never go back: if the editor's clock is behind the steward's, runs would start twice.
     settled_unix_ms = max(state.settled_unix_ms, now_unix_ms)

@@ -5,7 +5,8 @@ worker reads that definition before a retry starts, and no editor has to look fo
 
 - During a pause, the retry waits if its schedule runs however late. Otherwise it is cancelled, so
   that no push goes out after the pause.
-- After a removal, the retry is cancelled.
+- After a removal, a job is retried only within five minutes of its first failure. A program often
+  removes a one-time schedule as soon as it has fired.
 - A default retry that waited for a worker beyond the schedule's catch-up window is cancelled too.
 - A durable function is never cancelled, because its undos would not run. If a person cancels it,
   the pause no longer holds it.
@@ -25,7 +26,7 @@ from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import Refused
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import HISTORY_MAX, Job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.retry_time import PATIENCE_MS, is_beyond_plain_attempts
 from coord.workers.jobs.lifecycle.run_jobs import SpawnedKeys
@@ -41,6 +42,7 @@ lazy from coord.workers.schedules.schedule import Schedule
 
 RECHECK_MS = 60_000
 REPLACING_LEVEL = 9
+AFTER_REMOVAL_MS = 300_000
 CLAIM_DELAY_MS = 600_000  # a retry may wait this long in a busy queue without counting as late
 
 
@@ -59,6 +61,11 @@ async def stop_if_unwanted(context: SessionContext, held: HeldJob) -> Defer | No
         return None
     now_unix_ms = context.timer.now_unix_ms()
     if (kv := only(reply)) is None:
+        if (
+            0 < len(job.history) < HISTORY_MAX
+            and now_unix_ms < job.history[0].ended_unix_ms + AFTER_REMOVAL_MS
+        ):
+            return None
         reason = "was removed"
     elif (schedule := decode_schedule(kv.value)) is None:
         return None

@@ -186,8 +186,8 @@ async def resume(
 ) -> None:
     """Resume paused schedules.
 
-    Scheduled times during the pause are skipped, unless the schedule merges them and has covers, or
-    its overlap policy is queue_all. A job that waits for a retry is stopped too.
+    Scheduled times during the pause do not run, unless the overlap policy is queue_all. A backfill
+    can run them.
 
     With one name, ends all pauses of that schedule. With several names, ends one shared pause, such
     as that of a campaign. Schedules that have another pause stay paused.

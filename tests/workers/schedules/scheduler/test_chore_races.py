@@ -49,8 +49,9 @@ class _Slow(LocalClient):
 @in_world
 async def test_a_late_answer_does_not_pause_a_resumed_schedule(world: ScheduleWorld) -> None:
     client = _Slow(world.cluster)
-    await world.schedules.set(minutely(paused=True))
     await world.steward(client)
+    await world.schedules.set(minutely(paused=True))
+    await settle()
     await world.schedules.resume("s")
     await client.answer(1, 0)
     await world.advance(MINUTE_MS)
@@ -60,8 +61,9 @@ async def test_a_late_answer_does_not_pause_a_resumed_schedule(world: ScheduleWo
 @in_world
 async def test_a_new_rule_does_not_wait_for_the_time_of_the_old_one(world: ScheduleWorld) -> None:
     client = _Slow(world.cluster)
-    await world.schedules.set(minutely(rule=Cron("@yearly")))
     await world.steward(client)
+    await world.schedules.set(minutely(rule=Cron("@yearly")))
+    await settle()
     await world.schedules.set(MINUTELY)
     await client.answer(0, 1)
     await world.advance(MINUTE_MS)
@@ -71,8 +73,9 @@ async def test_a_new_rule_does_not_wait_for_the_time_of_the_old_one(world: Sched
 @in_world
 async def test_a_late_answer_does_not_hide_a_backfill(world: ScheduleWorld) -> None:
     client = _Slow(world.cluster)
-    await world.schedules.set(MINUTELY)
     await world.steward(client)
+    await world.schedules.set(MINUTELY)
+    await settle()
     await world.schedules.set(minutely(name="other"))  # with two reads under way, the next waits
     await settle()
     await world.schedules.backfill("s", START_UNIX_MS - MINUTE_MS, START_UNIX_MS)

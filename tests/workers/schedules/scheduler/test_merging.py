@@ -438,16 +438,22 @@ def test_a_new_rule_does_not_drop_the_times_that_the_old_one_missed():
     loader.assert_no_gaps()
 
 
-@pytest.mark.parametrize(("covers", "days"), [("", [4]), ("same day", [1, 2, 3, 4])])
-def test_only_periods_are_caught_up_after_a_pause(covers, days):
+@pytest.mark.parametrize(
+    ("settings", "days"),
+    [({}, [4]), ({"covers": "same day"}, [4]), ({"overlap": "queue_all"}, [1, 2, 3, 4])],
+)
+def test_only_queue_all_catches_up_after_a_pause(settings, days):
     loader = Loader()
     with Kit(loader.app, start=START) as kit:
-        loader.app.schedule("load", "0 3 * * *", loader.load, covers=covers)
+        loader.app.schedule("load", "0 3 * * *", loader.load, **settings)
         kit.schedules.pause("load")
         kit.advance(days=3)
         kit.schedules.resume("load")
         kit.advance(days=1)
-    assert [run.day.day for run in loader.runs] == days
+        assert [run.day.day for run in loader.runs] == days
+        kit.schedules.start_backfill("load", START, missing=True)
+        kit.run()
+    assert sorted(run.day.day for run in loader.runs) == [1, 2, 3, 4]
 
 
 def test_a_merged_run_stands_for_all_its_times():
@@ -516,7 +522,7 @@ def test_a_pause_stops_a_retry(overlap, stop, state):
     loader.error = ConnectionRefusedError()
     with Kit(loader.app, start=START) as kit:
         loader.app.schedule("load", "0 1 * * *", loader.load, overlap=overlap)
-        kit.advance(hours=1, minutes=1)
+        kit.advance(hours=1, minutes=5)
         getattr(kit.schedules, stop)("load")
         loader.error = None
         kit.advance(minutes=10)
@@ -525,6 +531,16 @@ def test_a_pause_stops_a_retry(overlap, stop, state):
             kit.schedules.resume("load")
         kit.advance(minutes=1)
         assert [job.state for job in kit.jobs()] == [state]
+
+
+def test_a_short_failure_survives_the_removal_of_its_schedule():
+    loader = Loader()
+    with Kit(loader.app, start=START) as kit:
+        loader.app.schedule("load", START + timedelta(hours=1), loader.load)
+        fail_until(kit, loader, hours=1, minutes=1)
+        kit.schedules.remove("load")
+        kit.advance(minutes=5)
+    assert len(loader.runs) == 1
 
 
 def test_a_pause_does_not_hold_the_undos_of_a_cancelled_function():
