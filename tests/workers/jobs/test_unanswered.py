@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from coord.testing.local import in_loop
-from coord.workers import App, AsyncKit, Context, Kit, Order, Snooze, State
+from coord.workers import App, AsyncKit, Context, Kit, Order, Snooze, State, Unique
 from coord.workers.child.unanswered_requests import is_unanswered
 from coord.workers.doctor.facts import quick_facts
 from coord.workers.doctor.findings import findings
@@ -71,6 +71,17 @@ def test_later_jobs_wait_until_a_person_retries_it_for_six_more_hours():
         shop.app.jobs.replay(handle.id)
         kit.advance(hours=1)
         assert handle.status().state is following.status().state is State.DONE
+
+
+def test_a_new_call_does_not_replace_the_waiting_job():
+    shop = Shop(*(TimeoutError() for _ in range(5)), unique=Unique(key="order", policy="keep"))
+    with Kit(shop.app) as kit:
+        handle = shop.pay.enqueue()
+        kit.advance(seconds=20)
+        shop.pause_after_first_attempt(kit)
+        shop.pay.enqueue(1)
+        kit.advance(hours=1)
+        assert (shop.requests, handle.status().state) == (5, State.LATER)
 
 
 def test_a_total_limit_still_ends_the_job():

@@ -36,6 +36,7 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.lone_failures import plan_early_retry
 from coord.workers.jobs.lifecycle.retry_time import is_beyond_plain_attempts
+from coord.workers.jobs.lifecycle.unanswered import needs_person
 from coord.workers.jobs.operations.early_retries import build_early_retry_txn
 from coord.workers.jobs.operations.ownership import add_owner, last_call
 from coord.workers.jobs.queries.business_keys import has_other_values, key_holder
@@ -232,7 +233,7 @@ def _is_failing(status: JobStatus) -> bool:
     job = status.job
     if job is None or job.is_durable or status.kv.claims:  # a lost attempt may have had its effect
         return False
-    return is_beyond_plain_attempts(job, job.tries)
+    return is_beyond_plain_attempts(job, job.tries) and not needs_person(job)
 
 
 def _is_lost_if_holder_cancels(new_job: NewJob) -> bool:
