@@ -151,9 +151,10 @@ class Execution:
         self._close()
         try:
             as_json, as_msgpack, pages = encode_or_paginate(result, self.job)
+            note = self.context.result_note
+            note = note and fitting_note(note, self.job, as_json, as_msgpack)
         except BadResult as error:
             return self.failed("", str(error), error, again=False)
-        note = self.context.result_note
         spawned, fan_out = self.context.spawned.finish() if self.context.spawned else ((), None)
         return Finished(
             self.run.run,
@@ -166,7 +167,7 @@ class Execution:
             pages,
             fan_out=fan_out,
             data_version=self.context.data_version,
-            type_note=note and fitting_note(note, self.job, as_json, as_msgpack),
+            type_note=note,
             has_read_key=self.context.has_read_key,
         )
 

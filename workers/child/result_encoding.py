@@ -4,8 +4,9 @@ import math
 
 import msgspec
 
+from coord.errors import Misuse
 from coord.workers.child.exception_text import kind_of, message_of
-from coord.workers.jobs.fields.type_notes import warn_of_lost_types
+from coord.workers.jobs.fields.type_notes import drop_note
 from coord.workers.jobs.job import NOT_INLINE, RESULT_BYTES_MAX, Job, is_json
 from coord.workers.pipelines.result_pages import Page, paginate
 from coord.workers.values.plain import to_checked_plain
@@ -47,10 +48,17 @@ def encode_or_paginate(result: object, job: Job) -> tuple[bytes, bytes, tuple[Pa
 
 
 def fitting_note(note: str, job: Job, as_json: bytes, as_msgpack: bytes) -> str:
-    """Return a result's type note; warn and return "" if the outcome has no room for it."""
+    """Return a result's type note; "" if the outcome has no room for it.
+
+    Raises:
+        BadResult: it has no room, and the result needs its note.
+    """
     if len(note) + len(as_json) + 4 * math.ceil(len(as_msgpack) / 3) <= RESULT_BYTES_MAX:
         return note
-    warn_of_lost_types(f"job {job.name}: the result", "it is too close to the size limit")
+    try:
+        drop_note(f"job {job.name}: the result", note, "a result")
+    except Misuse as error:
+        raise BadResult(str(error)) from None
     return ""
 
 

@@ -454,8 +454,12 @@ class FlowBase[Done, Won](DurableContext):
         """Run a request about another job as a step named `key`, so that replays skip it."""
         return self._step(Step(request, (), {}, StepOptions(key=key, no_retry_for=(UnknownJob,))))
 
-    def _restores_result(self, job: JobId) -> bool:
-        return self._replay.children.restores_result(job)
+    @property
+    def _is_replaying(self) -> bool:
+        return bool(self._replay.run.matcher.due)
+
+    def _adapt_result_note(self, job: JobId, note: str) -> str:
+        return self._replay.children.adapt_result_note(job, note)
 
     def _result_type(self, job: JobId, name: str, plain: object, returns: Any) -> Any:
         """Return the type in which the body gets a result of the job function `name`."""

@@ -8,6 +8,7 @@ import msgspec
 
 from coord.workers.flows.digests import digest_of
 from coord.workers.values.classes import SCALARS, field_names
+from coord.workers.values.plain import MAPPINGS
 
 
 class SortedSet(set[Any]):
@@ -52,8 +53,8 @@ def _stabilize_sets(value: Any, seen: set[int]) -> Any:
         return SortedSet(value) if cls is set else SortedFrozenSet(value)
     if cls in (list, tuple):
         return cls([_stabilize_sets(element, seen) for element in value])
-    if cls is dict:
-        return {key: _stabilize_sets(element, seen) for key, element in value.items()}
+    if cls in MAPPINGS:
+        return cls({key: _stabilize_sets(element, seen) for key, element in value.items()})
     if cls in (defaultdict, OrderedDict):
         value.update(_stabilize_sets(dict(value), seen))
         return value

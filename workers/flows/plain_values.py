@@ -7,7 +7,8 @@ import msgspec
 from coord.workers.flows.error_text import message_of
 from coord.workers.jobs.job import RESULT_BYTES_MAX
 from coord.workers.values.classes import SCALARS
-from coord.workers.values.plain import from_plain, to_plain
+from coord.workers.values.conversion import convert
+from coord.workers.values.plain import to_plain
 
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder().decode
@@ -55,6 +56,6 @@ def decode_value(encoded: bytes, kind: Any = Any) -> Any:
     if kind is Any or (type(plain) is kind and kind in SCALARS):
         return plain
     try:
-        return from_plain(plain, kind)
+        return convert(plain, kind)
     except msgspec.ValidationError as error:
         raise BadValue(message_of(error)) from None

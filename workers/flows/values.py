@@ -6,7 +6,7 @@ import logging
 import sys
 import typing
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -23,9 +23,11 @@ from coord.workers.flows.plain_values import BadValue, check_size, decode_value,
 from coord.workers.flows.records import Record
 from coord.workers.functions.context import Retry
 from coord.workers.values import http_values
+from coord.workers.values.allowed_classes import checkable
+from coord.workers.values.annotation_forms import UNIONS, reduce_annotation
 from coord.workers.values.classes import (
+    LEVEL_9,
     SCALARS,
-    UNIONS,
     classes_in,
     conforms,
     field_names,
@@ -35,7 +37,7 @@ from coord.workers.values.classes import (
     with_subclasses,
 )
 from coord.workers.values.older_shapes import UNSET, mark_unset
-from coord.workers.values.plain import checkable, is_converted_type, to_plain
+from coord.workers.values.plain import is_converted_type, to_plain
 from coord.workers.values.qualified_names import qualified_name
 
 ARGUMENTS_MAX = 10
@@ -59,13 +61,21 @@ class Values:
     see `classes.split`. To *seal* is to apply the codecs, such as compression and encryption.
     """
 
-    def __init__(self, codecs: Codecs | None, job: str) -> None:
+    def __init__(
+        self, codecs: Codecs | None, job: str, on_level_9: Callable[[], None] = lambda: None
+    ) -> None:
+        """`on_level_9` is called for each encoded value that older workers would misread."""
+        self._on_level_9 = on_level_9
         self._codecs = codecs
         self._job = job
         self.hides_errors = codecs is not None and codecs.covers_output
 
-    def encode_as(self, value: object, kind: Any) -> tuple[bytes, bytes]:
+    def encode_as(
+        self, value: object, kind: Any, *, with_private: bool = True
+    ) -> tuple[bytes, bytes]:
         """Return a value as it is stored, and its shape; `kind` is its annotation.
+
+        For `with_private`, see `classes.split`.
 
         Raises:
             BadValue: the value cannot be restored, or is too large.
@@ -75,7 +85,7 @@ class Values:
         if is_small and (kind is Any or type(value) is kind):
             return self._seal(pack_value(value)), b""
         try:
-            packed, shape = _pack_with_shape(value, kind)
+            packed, shape = self._pack_with_shape(value, kind, with_private)
         except BadValue as error:
             if _is_vague(kind) or not conforms(value, kind):
                 raise
@@ -216,6 +226,22 @@ class Values:
         vars(combined_error).update(vars(failed), details=values)
         return combined_error
 
+    def _pack_with_shape(self, value: object, kind: Any, with_private: bool) -> tuple[bytes, bytes]:
+        """Return a packed value and its shape; raise BadValue unless they restore it."""
+        try:
+            plain, tree = split(value, with_private=with_private)
+            packed = _pack(plain)
+            packed_tree = _pack(tree) if tree else b""
+        except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
+            raise BadValue(message_of(error)) from None
+        shape = _FITTING if conforms(value, kind) else _UNFITTING
+        if tree:
+            shape += zlib.compress(packed_tree)
+            _unpack_with_shape(packed, shape, kind)
+        if LEVEL_9.encode() in packed_tree:
+            self._on_level_9()
+        return packed, shape
+
     def _seal(self, packed: bytes, shape_bytes: int = 0) -> bytes:
         """Apply the codecs; raise BadValue if that fails or the result is too large to store."""
         try:
@@ -251,20 +277,6 @@ def _is_vague(kind: Any) -> bool:
     return is_variable or checkable(kind) is Any
 
 
-def _pack_with_shape(value: object, kind: Any) -> tuple[bytes, bytes]:
-    """Return a packed value and its shape; raise BadValue unless they restore it."""
-    try:
-        plain, tree = split(value)
-        packed = _pack(plain)
-        shape = zlib.compress(_pack(tree)) if tree else b""
-    except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
-        raise BadValue(message_of(error)) from None
-    shape = (_FITTING if conforms(value, kind) else _UNFITTING) + shape
-    if tree:
-        _unpack_with_shape(packed, shape, kind)
-    return packed, shape
-
-
 def _unpack_with_shape(packed: bytes, shape: bytes, kind: Any) -> Any:
     try:
         shape = shape[1:] if shape.startswith((_FITTING, _UNFITTING)) else shape
@@ -277,6 +289,7 @@ def _unpack_with_shape(packed: bytes, shape: bytes, kind: Any) -> Any:
 
 
 def _unpack_as_type(packed: bytes, kind: Any) -> Any:
+    kind = reduce_annotation(kind)
     return _unpack_as_vague_type(packed, kind) if _is_vague(kind) else decode_value(packed, kind)
 
 
@@ -289,7 +302,7 @@ def _unpack_as_vague_type(packed: bytes, kind: Any) -> Any:
         is_empty = type(plain) is typing.get_origin(kind) and not plain
         if not is_empty and any(map(field_names, classes_in(kind))):
             raise BadValue(f"its fields do not identify the classes in {kind}")
-        return plain
+        return decode_value(packed, kind)
     return decode_value(packed, _find_only_matching_type(packed, typing.get_args(kind), kind))
 
 

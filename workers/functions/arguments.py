@@ -15,12 +15,13 @@ import msgspec
 from coord.errors import Misuse
 from coord.workers.errors import BadArguments
 from coord.workers.functions.call import Defaults, SetArguments
-from coord.workers.functions.context import Context, body_here
+from coord.workers.functions.context import Context, body_here, is_replaying
 from coord.workers.functions.hints import FlowClass, Hints, signature_of
 from coord.workers.jobs.fields.depth import (
     TOO_DEEP,
 )
 from coord.workers.jobs.fields.type_notes import (
+    OptionalNote,
     SentObject,
     TypeNode,
     encode_note,
@@ -29,12 +30,14 @@ from coord.workers.jobs.fields.type_notes import (
     warn_of_lost_types,
     with_argument_notes,
 )
-from coord.workers.values.allowed_classes import SCALARS, allowed_by, class_name
+from coord.workers.values.allowed_classes import allowed_by, class_name
 from coord.workers.values.class_traits import (
     digest_of_annotation,
     has_validators,
     union_runs_code,
 )
+from coord.workers.values.classes import SCALARS, zone_name_of
+from coord.workers.values.conversion import convert
 from coord.workers.values.note_reader import UNREAD, read_with_note
 from coord.workers.values.note_writer import UNKNOWN, NoteWriter
 from coord.workers.values.plain import (
@@ -191,14 +194,20 @@ class Signature:
             return ""
         if type(value) in (date, datetime) and has_validators(hint):
             # Such as a FutureDatetime, which is no longer valid when its job is due.
-            if not _is_equal(self._restore_argument(name, plain), value):
+            if not _is_equal(self._restore_argument(name, plain), from_plain(plain, type(value))):
                 return ""
             sent = SentObject(digest_of_annotation(hint))
-            return encode_note(TypeNode(class_name(type(value)), sent=sent, is_implied=True), plain)
+            zone = zone_name_of(value)
+            node = TypeNode(class_name(type(value)), sent=sent, is_implied=True, zone=zone)
+            return encode_note(node, plain)
         return self._describe(f"argument {name!r}", value, hint, lambda: plain, is_argument=True)
 
     def result_note(self, result: object, *, is_passed_on: bool) -> str:
-        """Return the type note of a result; `is_passed_on` if other functions may receive it."""
+        """Return the type note of a result; `is_passed_on` if other functions may receive it.
+
+        Raises:
+            BadArguments: the result would lose the value of an excluded field.
+        """
         hint = UNKNOWN if is_passed_on else self.declared_result
         return self._describe("the result", result, hint, lambda: to_plain(result))
 
@@ -230,6 +239,10 @@ class Signature:
             problem = f"reading it raised {type(error).__name__}"
             warn_of_lost_types(f"job {self._name}: {subject}", problem)
             return ""
+        if is_argument and is_replaying():
+            note = OptionalNote(note)
+        elif writer.refusal:
+            raise BadArguments(f"{self._name}: {subject}: {writer.refusal}")
         if writer.undeclared and is_argument and body_here.get() is None:
             raise BadArguments(
                 f"{self._name}: {subject} has a {writer.undeclared.__qualname__}, which would "
@@ -339,9 +352,7 @@ class Signature:
                 kind = type(value)
                 if kind not in _SCALAR_TYPES or hints.get(name) is not kind:
                     restored[name] = (
-                        noted[name]
-                        if name in noted
-                        else self._convert_argument(name, value, self._hints.find(name))
+                        noted[name] if name in noted else self._restore_argument(name, value)
                     )
             return [], restored
         return self._unpack_by_kind(kept, noted)
@@ -388,13 +399,16 @@ class Signature:
     def typed(self, name: str, plain: object) -> object:
         """Return an argument as the function gets it; in plain form if it does not match."""
         try:
-            return self._restore_argument(name, plain)
+            # Journals have digests of this value, so it is not converted part by part.
+            return (
+                self._restore_argument(name, plain) if self._find_hint(name) is not Any else plain
+            )
         except BadArguments:
             return plain
 
     def validated(self) -> list[str]:
         """Return the names of the parameters whose types run validators during conversion."""
-        return [name for name in self._names if runs_code(self._hints.find(name))]
+        return [name for name in self._names if runs_code(self._hints.declared(name))]
 
     def _bind_by_name(
         self, args: Sequence[object], kwargs: Mapping[str, object]
@@ -492,14 +506,15 @@ class Signature:
 
     def _restore_argument(self, name: str, value: object) -> object:
         """Convert a plain argument to its annotated type, or raise BadArguments."""
-        return self._convert_argument(name, value, self._find_hint(name))
-
-    def _convert_argument(self, name: str, value: object, hint: Any) -> object:
-        """Convert a plain argument to the type `hint`, or raise BadArguments."""
-        if hint is Any or (type(value) is hint and hint in _SCALAR_TYPES):
+        parameter = self._get_parameter_name(name)
+        hint = self._hints.find(parameter)
+        if type(value) is hint and hint in _SCALAR_TYPES:
             return value
         try:
-            return from_plain(value, hint)
+            if hint is not Any:
+                return from_plain(value, hint)
+            hint = self._hints.declared(parameter)
+            return value if hint is Any else convert(value, hint)
         except msgspec.ValidationError as error:
             raise BadArguments(f"{self._name}: argument {name!r}: {error}") from None
 
@@ -507,8 +522,10 @@ class Signature:
         return self._hints.find(self._get_parameter_name(name))
 
     def _get_parameter_name(self, name: str) -> str:
-        """Return the parameter that receives an argument: its namesake, or else `**kwargs`."""
-        return name if name in self._parameters else self._kwargs_name
+        """Return the name of an argument's hint: that of its namesake, or else of `**kwargs`."""
+        if name in self._parameters and name != self._kwargs_name:
+            return name
+        return self._hints.name_keyword(self._kwargs_name, name)
 
     def _check_parameter(self, parameter: inspect.Parameter) -> None:
         """Raise Misuse for `*args`, and for a Context or Flow that is not in first position."""

@@ -24,10 +24,9 @@ from coord.workers.jobs.fields.headers import MODULE
 from coord.workers.jobs.fields.partition_names import partition_name
 from coord.workers.jobs.fields.templates import filled, limit_names
 from coord.workers.jobs.fields.type_notes import (
-    NO_ROOM,
     NotedArguments,
+    drop_note,
     notes_of,
-    warn_of_lost_types,
     with_argument_notes,
 )
 from coord.workers.jobs.job import Job, JobId, encode_job
@@ -376,13 +375,13 @@ class Sending:
 
 
 def _add_type_notes(job: Job, notes: Mapping[str, str], codecs: Codecs | None) -> Job:
-    """Return a job with its type notes; without them, and with a warning, if they do not fit."""
-    sealed = {name: seal_note(codecs, job.name, name, note) for name, note in notes.items()}
+    """Return a job with its type notes; without them if they do not fit, as in `drop_note`."""
+    sealed = {name: seal_note(codecs, job.name, name, str(notes[name])) for name in notes}
     notes_bytes = len(msgspec.json.encode(sealed))
     if len(encode_job(job)) + notes_bytes <= _NOTED_JOB_BYTES_MAX:
         return replace(job, _type_notes=sealed)
-    for name in notes:
-        warn_of_lost_types(f"job {job.name}: argument {name!r}", NO_ROOM)
+    for name, note in notes.items():
+        drop_note(f"job {job.name}: argument {name!r}", note, "a job")
     return job
 
 

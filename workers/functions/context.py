@@ -746,9 +746,14 @@ class DurableContext(Context):
         """Yield the recorded outcomes of jobs; the async form of `endings_recorded`."""
         raise self._build_sync_mismatch_error()
 
-    def _restores_result(self, job: JobId) -> bool:
-        """Tell whether the body gets the objects in a job's result without validation."""
-        return True
+    @property
+    def _is_replaying(self) -> bool:
+        """Whether the body has yet to reach some calls that its journal has recorded."""
+        return False
+
+    def _adapt_result_note(self, job: JobId, note: str) -> str:
+        """Return the type note of a job's result as the run that recorded its outcome read it."""
+        return note
 
     def _result_type(self, job: JobId, name: str, plain: object, returns: Any) -> Any:
         """Return the type in which the body gets a result of the function `name`."""
@@ -765,6 +770,12 @@ body_here: contextvars.ContextVar[DurableContext | None] = contextvars.ContextVa
 """The durable function whose body runs here; None in its steps, and in all other code."""
 job_here: contextvars.ContextVar[Context | None] = contextvars.ContextVar("job", default=None)
 """Lets code that a job calls, such as a handle, find that job without being given its context."""
+
+
+def is_replaying() -> bool:
+    """Tell whether a call may be one that an earlier release has accepted and recorded."""
+    body = body_here.get()
+    return body is not None and body._is_replaying
 
 
 def current_job() -> Context | None:

@@ -40,17 +40,28 @@ from coord.workers.codecs.chain import OUTPUT, RESULT, Codecs, run_without_block
 from coord.workers.codecs.sealing import unseal_async
 from coord.workers.codecs.type_notes import RESULT_NOTE, pad_note, unseal_note
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
-from coord.workers.functions.context import body_here, refuse_in_body, report_wait, waiting_for_jobs
+from coord.workers.functions.context import (
+    body_here,
+    is_replaying,
+    refuse_in_body,
+    report_wait,
+    waiting_for_jobs,
+)
 from coord.workers.functions.migration_hints import OF_HANDLE, missing_attribute
 from coord.workers.functions.timeouts import explain_timeout
 from coord.workers.jobs.fields.names import DEFAULT_STREAM
-from coord.workers.jobs.fields.type_notes import NotedValue, encode_note, without_sent_objects
+from coord.workers.jobs.fields.type_notes import (
+    NotedValue,
+    OptionalNote,
+    encode_note,
+)
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.states import State
 from coord.workers.values.allowed_classes import allowed_by
+from coord.workers.values.conversion import convert
 from coord.workers.values.note_reader import UNREAD, read_with_note
 from coord.workers.values.note_writer import UNKNOWN, NoteWriter
-from coord.workers.values.plain import from_plain, to_checked_plain
+from coord.workers.values.plain import to_checked_plain
 lazy from coord.recipes.progress import Progress
 lazy from coord.workers.functions.driven import driven
 lazy from coord.workers.functions.job_log import AttemptLog, LogReader
@@ -343,7 +354,7 @@ class AsyncJobHandle[R]:
         """Decode a state or stream value; raise Misuse if it is not of the type `kind`."""
         packed = await unseal_async(self.codecs, stored)
         try:
-            return from_plain(msgspec.msgpack.decode(packed), kind)
+            return convert(msgspec.msgpack.decode(packed), kind)
         except (msgspec.ValidationError, TypeError) as error:
             raise Misuse(f"{name} of job {self.id}: {error}") from None
 
@@ -364,12 +375,14 @@ def plain_signal(name: str, value: object, codecs: Codecs | None) -> object:
     """Return a signal's value in plain form, with any type note; raise Misuse if it has none."""
     try:
         plain = to_checked_plain(value)
-        note = encode_note(NoteWriter().describe(value, UNKNOWN), plain)
-        return (
-            NotedValue(plain, pad_note(note) if codecs and codecs.encrypts else note)
-            if note
-            else plain
-        )
+        writer = NoteWriter()
+        note = encode_note(writer.describe(value, UNKNOWN), plain)
+        if writer.refusal and not is_replaying():
+            raise ValueError(writer.refusal)
+        if not note:
+            return plain
+        note = pad_note(note) if codecs and codecs.encrypts else note
+        return NotedValue(plain, OptionalNote(note) if is_replaying() else note)
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise Misuse(f"signal {name} cannot be stored: {error}") from None
 
@@ -650,23 +663,20 @@ def restore_result_type(job_id: JobId, name: str, noted: NotedValue, returns: An
     """Convert a plain result to the type `returns`; leave it plain if it does not match."""
     plain, note = noted
     body = body_here.get()
-    # A replay must get the same value as the run that recorded the outcome. With an older journal
-    # format, that run validated the value, and did not restore the objects as they were sent.
-    if note and body is not None and not body._restores_result(job_id):
-        note = without_sent_objects(note)
+    if note and body is not None:
+        note = body._adapt_result_note(job_id, note)
     if note:
         value = read_with_note(note, plain, returns, f"job {name}: the result")
         if value is not UNREAD:
             return value
     # Without a usable note, the annotation decides. A body may infer the class from the fields.
-    if returns is not Any:
-        returns = allowed_by(returns).checked
     if body is not None:
-        returns = body._result_type(job_id, name, plain, returns)
+        inferred = body._result_type(job_id, name, plain, allowed_by(returns).checked)
+        returns = returns if inferred is Any else inferred
     if returns is Any:
         return plain
     try:
-        return from_plain(plain, returns)
+        return convert(plain, returns)
     except msgspec.ValidationError:
         return plain
 

@@ -16,9 +16,11 @@ from collections.abc import Callable
 from typing import Any
 
 from coord.workers.functions.context import DurableContext
-from coord.workers.values.plain import checkable
+from coord.workers.values.allowed_classes import checkable, resolve_hints
+from coord.workers.values.annotation_forms import is_typed_dict, reduce_annotation
 
 log = logging.getLogger("coord.workers")
+_KEYWORD = "**"  # begins the name of the hint of one keyword argument
 FlowClass = Callable[[str], type[DurableContext]]
 """Returns the class for the hint "Flow" or "AsyncFlow", if only type checkers import it."""
 
@@ -68,6 +70,7 @@ class Hints:
         """The hints resolved so far."""
         self._missed: dict[str, int] = {}
         self._unchecked: dict[str, Any] = {}
+        self._is_unpacked = False
 
     def is_written(self, name: str) -> bool:
         """Return whether a parameter has an annotation other than Any."""
@@ -88,7 +91,7 @@ class Hints:
             if self._missed.get(name) == len(self._globals):
                 return Any
             try:
-                hint = self.found[name] = checkable(self._resolve(name))
+                hint = self.found[name] = checkable(reduce_annotation(self._resolve(name)))
             except Exception as error:  # noqa: BLE001 - a hint is user code
                 self._record_unresolved(name, error)
                 return Any
@@ -99,9 +102,28 @@ class Hints:
         hint = self.find(name)
         if hint is Any and name in self.found and self.is_written(name):
             if name not in self._unchecked:
-                self._unchecked[name] = self._resolve(name)
+                self._unchecked[name] = reduce_annotation(self._resolve(name))
             return self._unchecked[name]
         return hint
+
+    def name_keyword(self, kwargs_name: str, keyword: str) -> str:
+        """Return the name of the hint for an argument that goes to `**kwargs`.
+
+        With `Unpack`, each item of the `TypedDict` has a hint of its own.
+        """
+        if not self._is_unpacked and self.is_written(kwargs_name):
+            self.find(kwargs_name)
+            if kwargs_name in self.found:
+                self._add_unpacked_hints(self._resolve(kwargs_name))
+                self._is_unpacked = True
+        return _KEYWORD + keyword if _KEYWORD + keyword in self._written else kwargs_name
+
+    def _add_unpacked_hints(self, hint: Any) -> None:
+        if typing.get_origin(hint) is typing.Unpack:
+            (unpacked,) = typing.get_args(hint)
+            if is_typed_dict(typing.get_origin(unpacked) or unpacked):
+                items = resolve_hints(unpacked).items()
+                self._written |= {_KEYWORD + name: item for name, item in items}
 
     def means(self, name: str, kind: type) -> bool:
         """Return whether a parameter is annotated with the class `kind`, or a union with it.

@@ -59,7 +59,8 @@ from coord.workers.jobs.fields.type_notes import (
     without_notes,
 )
 from coord.workers.jobs.fleet.functions import Parameters
-from coord.workers.jobs.job import OBJECT_JOURNAL_FORMAT, Job, JobId, own_args, type_notes_of
+from coord.workers.jobs.job import Job, JobId, own_args, type_notes_of
+from coord.workers.jobs.lifecycle.durable import NEWEST_JOURNAL_FORMAT
 from coord.workers.jobs.lifecycle.item_records import decode_record, outcome_of
 from coord.workers.values.plain import to_checked_plain
 from coord.workers.values.pydantic_types import validator_of
@@ -133,7 +134,7 @@ class Runnable:
             published,
             limits=self.limits,
             version=self.version,
-            journal_format=OBJECT_JOURNAL_FORMAT,
+            journal_format=NEWEST_JOURNAL_FORMAT,
             codecs=codecs,
             requires_seal=self.expects_seal,
             unprotected=self.unprotected,
@@ -214,7 +215,10 @@ class Runnable:
     def _write_result_note(self, running: Running, result: object) -> str:
         if result is None or self._signature.has_plain_result():
             return ""
-        return self._signature.result_note(result, is_passed_on=running.job.is_staged)
+        try:
+            return self._signature.result_note(result, is_passed_on=running.job.is_staged)
+        except BadArguments as error:
+            raise NoRetry(str(error)) from None
 
     def _make_codec(self, codecs: Codecs, running: Running) -> _AttemptCodec:
         write_note = partial(self._write_result_note, running)
@@ -301,7 +305,7 @@ class Runnable:
             return PreviousItem(args, None)
         job_id = JobId.parse(running.id)
         result = decode_noted_result(job_id, outcome_of(record, 0), self.codecs)
-        returns = self._signature.returns
+        returns = self._signature.declared_result
         return PreviousItem(args, restore_result_type(job_id, record.name, result, returns))
 
     def _check_queue(self, running: Running) -> None:

@@ -6,10 +6,10 @@ from coord.workers.jobs.fields.type_notes import (
     SETS,
     NotedValue,
     TypeNode,
-    add_note_headers,
     canonical_order,
     decode_note,
     encode_note,
+    note_headers,
 )
 from coord.workers.jobs.job import JobOutcome
 from coord.workers.pipelines.spec import JobTemplate
@@ -17,10 +17,8 @@ from coord.workers.pipelines.spec import JobTemplate
 
 def with_notes(call: JobTemplate, notes: Mapping[str, str]) -> JobTemplate:
     """Return a job template with the type notes of some arguments; empty ones are skipped."""
-    notes = {name: note for name, note in notes.items() if note}
-    if not notes:
-        return call
-    return call._with_headers(add_note_headers(call.name, call.headers, notes))
+    headers = note_headers(notes)
+    return call._with_headers(call.headers | headers) if headers else call
 
 
 def with_noted_arg(call: JobTemplate, name: str, value: NotedValue) -> JobTemplate:

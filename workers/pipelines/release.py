@@ -20,6 +20,7 @@ from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.calls.result_references import results_by_name
+from coord.workers.jobs.fields.headers import HEADERS_BYTES_MAX
 from coord.workers.jobs.fields.stage_note import StageNote
 from coord.workers.jobs.fields.type_notes import NotedValue, notes_of, with_argument_notes
 from coord.workers.jobs.job import JobOutcome, encode_outcome, is_json, rank
@@ -223,7 +224,9 @@ class StagePages:
             remaining_bytes -= _measure_bytes(inline_results[-1].plain) + 1
             if remaining_bytes < 0:
                 return NotedValue(results_by_name(stages), "")
-        return join_results(inline_results)
+        joined = join_results(inline_results)
+        is_inline = len(joined.note) <= max(remaining_bytes, HEADERS_BYTES_MAX)
+        return joined if is_inline else NotedValue(results_by_name(stages), "")
 
     def _iter_results(self, stages: Sequence[str]) -> AsyncIterator[NotedValue]:
         return noted_results(self.client, self.places.space, self.pipeline, stages)

@@ -41,7 +41,12 @@ from coord.workers.jobs.calls.order import (
 from coord.workers.jobs.fields.headers import exchange_headers
 from coord.workers.jobs.fields.partition_names import partition_name
 from coord.workers.jobs.fields.templates import limit_names
-from coord.workers.jobs.fields.type_notes import add_note_headers
+from coord.workers.jobs.fields.type_notes import (
+    fit_into_job,
+    note_headers,
+    notes_in_headers,
+    without_notes,
+)
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
 
 KEEP_MS_DEFAULT = 7 * DAY_MS
@@ -137,6 +142,8 @@ class JobTemplate(
             latest_wins=self.latest_wins,
             retry_for_ms=self.retry_for_ms,
         )
+        if (notes := notes_in_headers(job.headers)) and not fit_into_job(job.headers):
+            job = replace(job, headers=without_notes(job.headers), _type_notes=notes)
         return with_partition_order(job, self.queue)
 
     @classmethod
@@ -144,7 +151,7 @@ class JobTemplate(
         """Return a template for a job like this one, without its times and group."""
         limits, order = split_order(job.limits, skip=job.skip_if_dead)
         options = {name: getattr(job, name) for name in STORED}
-        headers = add_note_headers(job.name, options.pop("headers"), job._type_notes)
+        headers = options.pop("headers") | note_headers(job._type_notes)
         options["limits"] = limits
         template = replace(
             cls(job.name),

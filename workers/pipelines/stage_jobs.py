@@ -217,6 +217,7 @@ async def build_revive_txn(
     is_limited = bool((await job_space.client.get(places.queue(queue).limit)).kvs)
     now_unix_ms = job_space.timer.now_unix_ms()
     new_job = JobTemplate.of(queue, priority, job).job(job.group, now_unix_ms, job.feeds)
+    new_job = replace(new_job, _type_notes=job._type_notes)
     new_job = replace(
         new_job, limits=limits_of(new_job, queue, queue_limited=is_limited), headers=job.headers
     )

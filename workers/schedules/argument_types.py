@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from coord.workers.codecs.codec import Undecodable
 from coord.workers.codecs.type_notes import seal_note, unseal_note
+from coord.workers.errors import BadArguments
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.fields.encoded import is_encoded, marks_of
 from coord.workers.jobs.fields.type_notes import (
@@ -75,9 +76,17 @@ def with_given_types(
             headers[NOTE_HEADER + name] = (
                 signature.write_note(name, value, plain)
                 if signature
-                else encode_note(NoteWriter().describe(value, UNKNOWN), plain)
+                else _write_note_without_signature(name, value, plain)
             )
     return settings | {"headers": settings.get("headers", {}) | headers} if headers else settings
+
+
+def _write_note_without_signature(name: str, value: object, plain: object) -> str:
+    writer = NoteWriter()
+    root = writer.describe(value, UNKNOWN)
+    if writer.refusal:
+        raise BadArguments(f"argument {name!r}: {writer.refusal}")
+    return encode_note(root, plain)
 
 
 def with_noted_objects(job: Job, catalog: Catalog) -> Job:

@@ -26,6 +26,7 @@ from coord.workers.jobs.fields.depth import (
 from coord.workers.jobs.fields.type_notes import as_input_headers
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.pipelines.building.pipeline_data import pipeline_from
+from coord.workers.pipelines.items.encoded_constants import keep_constants
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.argument_types import with_marked_notes
 from coord.workers.schedules.job_settings import JOB_OPTIONS, job_options_of, with_job
@@ -217,6 +218,7 @@ def with_settings(
             pipeline = pipeline_from(pipeline, catalog)
         except Misuse as error:
             raise _setting_error("pipeline", error) from None
+    pipeline = keep_constants(updated.pipeline, pipeline, catalog.app_codecs)
     return replace(
         updated, pipeline=pipeline, **{setting: getattr(_BLANK, setting) for setting in _JOB_FIELDS}
     )

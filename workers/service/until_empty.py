@@ -1,5 +1,6 @@
 """`coord worker start --until-empty`: end a worker that has nothing left to do."""
 
+import asyncio
 from collections.abc import Callable, Sequence
 
 from coord import aio
@@ -30,15 +31,20 @@ async def end_when_empty(
     relays: Sequence[WorkerRelay] = (),
     excluded: Sequence[str] = (),
     deferred: Callable[[], bytes] = bytes,
+    has_registered: asyncio.Event | None = None,
 ) -> None:
     """Let a worker drain as soon as no job of some queues is ready, running or behind a limit.
 
     It also waits for the key that `deferred` returns, if any; see `Worker.deferred_key`.
+    Even with empty queues, the worker registers first. Commands then know its functions, and
+    refuse plain arguments if it requires encryption.
 
     Raises:
         ClickException: one of the relays, whose outboxes must be empty too, has failed.
     """
     try:
+        if has_registered is not None:
+            await has_registered.wait()
         await _until_empty(client, places, queues, excluded, deferred)
         while sum([await relay.run_once() for relay in relays]):
             await _until_empty(client, places, queues, excluded, deferred)

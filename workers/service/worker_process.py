@@ -147,7 +147,7 @@ async def serve(
             tasks = [
                 end_when_empty(
                     client, places, settings.queues, shutdown, relays, settings.excluded_queues,
-                    lambda: worker.deferred_key,
+                    lambda: worker.deferred_key, worker.has_registered,
                 )
             ]  # fmt: skip
         else:

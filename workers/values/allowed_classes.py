@@ -2,9 +2,8 @@
 
 import dataclasses
 import functools
-import types
 import typing
-from collections import deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from typing import Any
@@ -14,12 +13,23 @@ import msgspec
 from attrs import frozen
 
 from coord.workers.jobs.fields.type_notes import canonical_order
-from coord.workers.values.plain import checkable, to_plain
-from coord.workers.values.pydantic_types import list_sent_fields
+from coord.workers.values.annotation_forms import (
+    extra_items_of,
+    is_new_form,
+    is_typed_dict,
+    list_alternatives,
+    substitute,
+    walk_forms,
+)
+from coord.workers.values.classes import SCALARS
+from coord.workers.values.plain import MAPPINGS, builtin_container_of, to_plain
+from coord.workers.values.pydantic_types import list_sent_fields, validator_of
 
-SCALARS = frozenset({type(None), bool, int, float, str, bytes})
-CONTAINERS: dict[str, Any] = {cls.__name__: cls for cls in (list, tuple, set, frozenset, dict)}
-_WRAPPERS = (typing.Required, typing.NotRequired, typing.Final)
+FROZENDICT = "builtins:frozendict"
+CONTAINERS: dict[str, Any] = {cls.__name__: cls for cls in (list, tuple, set, frozenset, dict)} | {
+    FROZENDICT: dict
+}
+"""By the name of a container in a type note, the built-in one that it is stored like."""
 _CACHE_SIZE = 4096
 
 
@@ -41,9 +51,10 @@ class Member:
         """Return the annotation of each item; for a dict, of its keys and values in turn."""
         arguments = typing.get_args(self.hint)
         count = len(plain_items)
-        if _is_typed_dict(self.cls):
-            hints = _resolve_hints(self.hint, self.cls)
-            return [*(str, hints.get(str(key), Any)) for key in plain_items[::2]]
+        if is_typed_dict(self.cls):
+            hints = resolve_hints(self.hint)
+            extra = extra_items_of(self.hint) or Any
+            return [*(str, hints.get(str(key), extra)) for key in plain_items[::2]]
         if self.container is dict:
             return [*arguments, Any, Any][:2] * (count // 2)
         if self.container is tuple and ... not in arguments:
@@ -52,9 +63,15 @@ class Member:
 
     def part_hints(self) -> list[Any]:
         """Return the annotations that occur within a container."""
-        if _is_typed_dict(self.cls):
-            return list(_resolve_hints(self.hint, self.cls).values())
+        if is_typed_dict(self.cls):
+            return [*resolve_hints(self.hint).values(), *filter(None, [extra_items_of(self.hint)])]
         return [argument for argument in typing.get_args(self.hint) if argument is not ...]
+
+    def create(self, items: Any) -> Any:
+        """Return the container with these items; for a mapping, they are a dict."""
+        is_own_class = self.cls in (deque, Counter, OrderedDict, frozendict)
+        container: Any = self.cls if is_own_class else self.container
+        return container(items)
 
 
 @frozen(eq=False)
@@ -67,6 +84,7 @@ class Allowed:
         is_plain: whether it mentions only the types of the plain form.
         is_union: whether a plain form could stand for several of its members.
         has_metadata: whether it uses `Annotated`, which may add validators.
+        has_new_form: whether workers below format level 9 take it for `Any`.
     """
 
     members: tuple[Member, ...]
@@ -74,6 +92,7 @@ class Allowed:
     is_plain: bool
     is_union: bool
     has_metadata: bool
+    has_new_form: bool
 
 
 @frozen(eq=False)
@@ -103,47 +122,50 @@ def allowed_by(hint: Any) -> Allowed:
 
 @functools.lru_cache(_CACHE_SIZE)
 def _analyze(hint: Any) -> Allowed:
-    alternatives = list(_flatten(hint))
+    forms = list(walk_forms(hint))
     members = _list_members(hint)
     try:
         checked = checkable(hint)
     except Exception:  # noqa: BLE001 - a class has an annotation that cannot be resolved
         checked = Any
-    is_plain = _is_plain(hint, set())
-    is_union = len(members) > 1 and not is_plain
-    return Allowed(members, checked, is_plain, is_union, typing.Annotated in alternatives)
+    is_plain = all(
+        member.cls in SCALARS or (member.container in (list, dict) and member.cls is not frozendict)
+        for part in walk_annotations(hint, into_classes=False)
+        for member in _list_members(part)
+    )
+    return Allowed(
+        members,
+        checked,
+        is_plain,
+        is_union=len(members) > 1 and not is_plain,
+        has_metadata=any(typing.get_origin(form) is typing.Annotated for form in forms),
+        has_new_form=any(map(is_new_form, forms)),
+    )
 
 
-def _flatten(hint: Any) -> Iterator[Any]:
-    """Yield the alternatives of an annotation, and `Annotated` itself wherever that occurs."""
-    origin = typing.get_origin(hint)
-    arguments = typing.get_args(hint)
-    if origin in (typing.Union, types.UnionType):
-        for argument in arguments:
-            yield from _flatten(argument)
-    elif origin is typing.Annotated:
-        yield typing.Annotated
-        yield from _flatten(arguments[0])
-    elif origin in _WRAPPERS:
-        yield from _flatten(arguments[0])
-    elif origin is typing.Literal:
-        yield from dict.fromkeys(map(type, arguments))
-    elif isinstance(hint, typing.NewType):
-        yield from _flatten(hint.__supertype__)
-    elif isinstance(hint, typing.TypeVar):
-        yield from _flatten(hint.__bound__ or Any)
-    elif type(alias := origin or hint).__name__ == "TypeAliasType":
-        values = dict(zip(alias.__type_params__, arguments, strict=False))
-        yield from _flatten(_substitute(alias.__value__, values))
-    elif hint is not None and hint is not type(None):
-        yield hint
+def checkable(hint: Any) -> Any:
+    """Return `hint` if Pydantic or msgspec can restore all parts of it; otherwise return Any."""
+    if (type(hint) is type and hint in SCALARS) or validator_of(hint):
+        return hint
+    try:
+        msgspec.convert(None, builtin_container_of(hint) or hint)
+    except msgspec.ValidationError:
+        pass
+    # NameError: a field's type is imported only for type checkers. RecursionError: of an alias.
+    except TypeError, NameError, RecursionError:
+        return Any
+    return Any if _has_extra_items(hint) else hint
+
+
+def _has_extra_items(hint: Any) -> bool:
+    """Tell whether a `TypedDict` at any depth allows further items, which msgspec would drop."""
+    parts = walk_annotations(hint, into_classes=True, into_models=False)
+    return any(extra_items_of(member.hint) for part in parts for member in _list_members(part))
 
 
 def _list_members(hint: Any) -> tuple[Member, ...]:
     members = []
-    for alternative in _flatten(hint):
-        if alternative is typing.Annotated or alternative is type(None):
-            continue
+    for alternative in list_alternatives(hint):
         cls = typing.get_origin(alternative) or alternative
         if cls is Any or cls is object or not isinstance(cls, type):
             return ()
@@ -151,18 +173,21 @@ def _list_members(hint: Any) -> tuple[Member, ...]:
     return tuple(members)
 
 
-def _is_plain(hint: Any, seen: set[int]) -> bool:
-    """Tell whether an annotation has only scalars, lists and dicts; `seen` ends a recursion."""
-    if id(hint) in seen:
-        return True
-    for member in _list_members(hint):
-        if member.cls in SCALARS:
-            continue
-        if member.container not in (list, dict):
-            return False
-        if not all(_is_plain(part, seen | {id(hint)}) for part in member.part_hints()):
-            return False
-    return True
+def walk_annotations(root: Any, *, into_classes: bool, into_models: bool = True) -> Iterator[Any]:
+    """Yield an annotation and those of its items; with `into_classes`, also those of its fields."""
+    unvisited = [root]
+    visited = []
+    while unvisited:
+        yield (hint := unvisited.pop())
+        for member in _list_members(hint):
+            if member.hint in visited:  # a recursive type
+                continue
+            visited.append(member.hint)
+            is_entered = into_classes and (into_models or not is_model(member.cls))
+            if member.container:
+                unvisited += member.part_hints()
+            elif is_entered and is_data_class(member.cls):
+                unvisited += (field.hint for field in fields_of(member.hint))
 
 
 @functools.lru_cache(_CACHE_SIZE)
@@ -172,8 +197,8 @@ def container_of(cls: type) -> type | None:
         return None
     if builtin := next((base for base in CONTAINERS.values() if base in cls.__mro__), None):
         return typing.cast("type", builtin)
-    if issubclass(cls, deque):
-        return list
+    if issubclass(cls, (deque, *MAPPINGS)):
+        return list if issubclass(cls, deque) else dict
     if cls.__module__ != "collections.abc":
         return None
     return dict if issubclass(cls, Mapping) else set if issubclass(cls, Set) else list
@@ -255,7 +280,7 @@ def _list_fields(hint: Any) -> tuple[Field, ...]:
             )
             for name, key, _ in list_sent_fields(cls, cls.__pydantic_validator__)
         )
-    hints = _resolve_hints(hint, cls)
+    hints = resolve_hints(hint)
     defaults: dict[str, Callable[[], object] | None] = {}
     names: Sequence[str]
     keys: Sequence[str | int]
@@ -291,8 +316,9 @@ def _make_default(default: object, factory: object) -> Callable[[], object] | No
     return None if default is dataclasses.MISSING or default is attrs.NOTHING else lambda: default
 
 
-def _resolve_hints(hint: Any, cls: type) -> dict[str, Any]:
+def resolve_hints(hint: Any) -> dict[str, Any]:
     """Return the annotations of a class, with the type arguments of `hint` and of its bases."""
+    cls = typing.get_origin(hint) or hint
     hints: dict[str, Any] = {}
     for ancestor in cls.__mro__:
         # An annotation is user code. If one cannot be resolved, those of a base class still count.
@@ -304,19 +330,5 @@ def _resolve_hints(hint: Any, cls: type) -> dict[str, Any]:
     for generic in (hint, *bases):
         variables = getattr(typing.get_origin(generic), "__parameters__", ())
         for variable, argument in zip(variables, typing.get_args(generic), strict=False):
-            values.setdefault(variable, _substitute(argument, values))
-    return {name: _substitute(field_hint, values) for name, field_hint in hints.items()}
-
-
-def _substitute(hint: Any, values: Mapping[Any, Any]) -> Any:
-    """Replace the type variables in an annotation."""
-    if isinstance(hint, typing.TypeVar):
-        return values.get(hint, hint)
-    variables = getattr(hint, "__parameters__", ()) if typing.get_origin(hint) else ()
-    if values and variables:
-        return hint[tuple(values.get(variable, variable) for variable in variables)]
-    return hint
-
-
-def _is_typed_dict(cls: type) -> bool:
-    return hasattr(cls, "__required_keys__")
+            values.setdefault(variable, substitute(argument, values))
+    return {name: substitute(field_hint, values) for name, field_hint in hints.items()}

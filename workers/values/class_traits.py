@@ -3,7 +3,7 @@
 import functools
 import typing
 import zlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 import attrs
@@ -11,19 +11,25 @@ import msgspec
 from attrs import frozen
 
 from coord.workers.values.allowed_classes import (
-    SCALARS,
     Allowed,
     allowed_by,
     fields_of,
     is_data_class,
     is_model,
+    walk_annotations,
 )
-from coord.workers.values.classes import field_defaults
+from coord.workers.values.annotation_forms import extra_items_of
+from coord.workers.values.classes import SCALARS, field_defaults
 from coord.workers.values.plain import from_plain
-from coord.workers.values.pydantic_types import is_of_pydantic, list_sent_fields, validator_of
+from coord.workers.values.pydantic_types import (
+    is_of_pydantic,
+    list_excluded_fields,
+    list_sent_fields,
+    validator_of,
+)
+from coord.workers.values.rebuilding import POST_INIT_HOOKS
 
 _CACHE_SIZE = 4096
-_HOOKS = ("__post_init__", "__attrs_post_init__")
 _REWRITING_SETTINGS = ("str_", "revalidate_instances")  # prefixes in Pydantic's configuration
 _VALIDATOR_KINDS = ("validators", "field_validators", "root_validators", "model_validators")
 
@@ -40,6 +46,8 @@ class ClassTraits:
             `__post_init__`, which may refuse or change a value the second time.
         has_union_with_code: whether `union_runs_code` is true for one of its fields.
         hidden: the fields whose values cannot be read from the plain form.
+        excluded: those of them that a model declares with `exclude=True`.
+        has_private: whether it is a model with private attributes.
         invalid_defaults: by field, a default that the field's annotation does not allow.
         digest: a hash of the names and types of its fields; never 0.
     """
@@ -49,6 +57,8 @@ class ClassTraits:
     runs_code: bool
     has_union_with_code: bool
     hidden: tuple[str, ...]
+    excluded: tuple[str, ...]
+    has_private: bool
     invalid_defaults: Mapping[str, object]
     digest: int
 
@@ -71,6 +81,8 @@ def traits_of(cls: Any) -> ClassTraits:
         runs_code=_class_runs_code(cls),
         has_union_with_code=any(union_runs_code(allowed_by(field.hint)) for field in fields),
         hidden=_list_hidden_fields(cls),
+        excluded=list_excluded_fields(cls),
+        has_private=is_model(cls) and bool(cls.__private_attributes__),
         invalid_defaults={
             field.name: default
             for field in fields
@@ -96,21 +108,14 @@ def has_validators(hint: Any) -> bool:
 
 @functools.lru_cache(_CACHE_SIZE)
 def _has_validators(hint: Any) -> bool:
-    unvisited = [hint]
-    visited = []
-    while unvisited:
-        if (part := unvisited.pop()) in visited:  # a recursive type
-            continue
-        visited.append(part)
-        allowed = allowed_by(part)
-        if allowed.has_metadata and validator_of(part):
-            return True
-        for member in allowed.members:
-            if member.container:
-                unvisited += member.part_hints()
-            elif is_of_pydantic(member.cls) and not is_data_class(member.cls):
-                return True
-    return False
+    return any(
+        (allowed_by(part).has_metadata and validator_of(part))
+        or any(
+            is_of_pydantic(member.cls) and not (member.container or is_data_class(member.cls))
+            for member in allowed_by(part).members
+        )
+        for part in walk_annotations(hint, into_classes=False)
+    )
 
 
 @functools.lru_cache(_CACHE_SIZE)
@@ -120,31 +125,16 @@ def union_runs_code(allowed: Allowed) -> bool:
     Pydantic tries every member of a union. A validator therefore also gets the values of the other
     members, and can change or refuse them.
     """
+    parts = [*walk_annotations(each.hint, into_classes=False) for each in allowed.members]
     return any(
         _class_runs_code(member.cls)
-        for union in _walk_annotations(allowed, into_classes=False)
+        for union in (allowed, *map(allowed_by, parts))
         if union.is_union
-        for part in _walk_annotations(union, into_classes=True)
-        for member in part.members
+        for alternative in union.members
+        for part in walk_annotations(alternative.hint, into_classes=True)
+        for member in allowed_by(part).members
         if is_data_class(member.cls)
     )
-
-
-def _walk_annotations(root: Allowed, *, into_classes: bool) -> Iterator[Allowed]:
-    """Yield an annotation and those of its items; with `into_classes`, also those of its fields."""
-    unvisited = [root]
-    visited = []
-    while unvisited:
-        allowed = unvisited.pop()
-        yield allowed
-        for member in allowed.members:
-            if member.hint in visited:  # a recursive type
-                continue
-            visited.append(member.hint)
-            if member.container:
-                unvisited += map(allowed_by, member.part_hints())
-            elif into_classes and is_data_class(member.cls):
-                unvisited += (allowed_by(field.hint) for field in fields_of(member.hint))
 
 
 def _class_runs_code(cls: type) -> bool:
@@ -164,7 +154,7 @@ def _has_hooks(cls: Any) -> bool:
         )
     if attrs.has(cls) and any(field.validator or field.converter for field in attrs.fields(cls)):
         return True
-    return any(hasattr(cls, name) for name in (*_HOOKS, "__pydantic_validator__"))
+    return any(hasattr(cls, name) for name in (*POST_INIT_HOOKS, "__pydantic_validator__"))
 
 
 def _defines_schema(cls: type) -> bool:
@@ -201,12 +191,15 @@ def _allows_none(hint: Any) -> bool:
 def _outline(hint: Any, depth: int = 4) -> list[str]:
     """Describe an annotation in the same way in every program and version of Python.
 
-    Data classes have no name here, because each has its own digest and may be renamed.
+    Data classes have no name here, because each has its own digest and may be renamed. Stored notes
+    depend on this outline, so it has no details of the forms that were added in format level 9.
     """
     outlines = set()
-    for member in allowed_by(hint).members if depth else ():
-        if member.container:
-            parts = [_outline(part, depth - 1) for part in member.part_hints()]
+    allowed = allowed_by(hint)
+    for member in allowed.members if depth and not allowed.has_new_form else ():
+        if member.container and member.cls is not frozendict:
+            hints = member.part_hints()[: -1 if extra_items_of(member.hint) else None]
+            parts = [_outline(part, depth - 1) for part in hints]
             outlines.add(f"{member.container.__name__}{parts}")
         else:
             outlines.add("object" if is_data_class(member.cls) else member.cls.__name__)

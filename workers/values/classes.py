@@ -9,7 +9,6 @@ import functools
 import importlib
 import inspect
 import sys
-import types
 import typing
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -24,15 +23,22 @@ import attrs
 import msgspec
 
 from coord.workers.values import http_values
+from coord.workers.values.annotation_forms import UNIONS
 from coord.workers.values.former_classes import present_name
-from coord.workers.values.plain import from_plain, to_plain
-from coord.workers.values.pydantic_types import missing_sentinel
+from coord.workers.values.plain import MAPPINGS, from_plain, to_plain
+from coord.workers.values.pydantic_types import (
+    has_default_value,
+    list_excluded_fields,
+    missing_sentinel,
+)
 from coord.workers.values.qualified_names import find_loaded, qualified_name
+from coord.workers.values.rebuilding import Attributes, rebuild
 
 _moved_classes: dict[str, type] = {}
 FACTORY: Any = sentinel("FACTORY")  # stands for the default of a field that a function makes
 SCALARS = frozenset((type(None), bool, int, float, str, bytes))
-UNIONS = (typing.Union, types.UnionType)
+LEVEL_9 = "@level-9"
+"""Marks the parts of a shape that workers below format level 9 ignore; see `split`."""
 _COLLECTIONS: dict[str, Any] = {cls.__name__: cls for cls in (list, tuple, set, frozenset, deque)}
 _MAPPINGS: dict[str, Any] = {cls.__name__: cls for cls in (dict, Counter, OrderedDict)} | {
     f"defaultdict({factory.__name__})": functools.partial(defaultdict, factory)
@@ -171,10 +177,10 @@ def conforms(value: Any, kind: Any) -> bool:
             return False
     except TypeError:  # such as Any, a TypeVar or a TypedDict
         return True
-    if not (type_arguments and value and type(value) in (dict, *_COLLECTIONS.values())):
+    if not (type_arguments and value and type(value) in (*MAPPINGS, *_COLLECTIONS.values())):
         return True
     items: Any = value
-    first = next(iter(items.items())) if type(items) is dict else (next(iter(items)),)
+    first = next(iter(items.items())) if type(items) in MAPPINGS else (next(iter(items)),)
     return all(map(conforms, first, type_arguments, strict=False))
 
 
@@ -182,13 +188,13 @@ def _get_generic_metadata(cls: Any) -> Mapping[str, Any]:
     return getattr(cls, "__pydantic_generic_metadata__", {})
 
 
-def _get_zone_name(value: object) -> str:
+def zone_name_of(value: object) -> str:
     """Return the name of the time zone of a datetime, whose plain form has only the offset."""
     zone = value.tzinfo if isinstance(value, datetime) else None
     return zone.key if isinstance(zone, ZoneInfo) and zone.key else ""
 
 
-def split(value: Any) -> tuple[Any, Any]:
+def split(value: Any, *, with_private: bool = True) -> tuple[Any, Any]:
     """Return a value's plain form and its shape. The shape is None if the value is plain.
 
     The plain form has only what msgpack can represent. A shape is a tuple, one of:
@@ -196,64 +202,90 @@ def split(value: Any) -> tuple[Any, Any]:
     - (container name, the shapes of its items)
     - (class name, the shapes of its fields by name); a Pydantic model adds the names of its set
       fields, and its type arguments
-    - (class name, None), for a class that `from_plain` restores
+    - (class name, None), for a class that `from_plain` restores; a frozendict adds LEVEL_9 and
+      the shapes of its items
     - ("hex", None), ("zone", zone name) or ("http", library), for a large integer, a datetime with
       a named zone, or an object of an HTTP library
 
+    Without `with_private`, it omits private attributes, and the excluded fields that have their
+    defaults. LEVEL_9 among the fields of an object then tells `join` to run the object's code.
+
     Raises the same errors as `to_plain`.
     """
-    cls = type(value)
-    if cls in SCALARS:
-        if cls is int and value.bit_length() > 63:
-            return hex(value), ("hex", None)
-        return value, None
-    if field_defaults(cls) is not None:
-        return _split_object(value)
-    if isinstance(value, dict):
-        pairs = [(split(key), split(item)) for key, item in value.items()]
-        shapes: list[Any] = [(split_key[1], split_item[1]) for split_key, split_item in pairs]
-        is_plain = cls is dict and not any(map(any, shapes))
-        return {
-            split_key[0]: split_item[0] for split_key, split_item in pairs
-        }, None if is_plain else (_get_mapping_name(value), shapes)
-    for name, collection in _COLLECTIONS.items():
-        if isinstance(value, collection):
-            items = list(map(split, value))
-            shapes = [shape for _, shape in items]
-            is_plain = name == "list" and not any(shapes)
-            return tuple(plain for plain, _ in items), None if is_plain else (name, shapes)
-    if zone := _get_zone_name(value):
-        return to_plain(value), ("zone", zone)
-    if library := http_values.library_of(cls):
-        return http_values.split(value), ("http", library)
-    return to_plain(value), (qualified_name(cls), None)
+    return _Splitter(with_private).split(value)
 
 
-def _split_object(value: Any) -> tuple[Any, Any]:
-    """Return the plain fields and the shape of a data class instance or Pydantic model."""
-    cls = type(value)
-    is_model = hasattr(value, "model_construct")
-    attributes = fields_of(value)
-    if is_model:
-        if (missing := missing_sentinel()) is not None:  # it is restored as a default
+@attrs.define
+class _Splitter:
+    _with_private: bool
+    _incomplete_models: int = 0
+
+    def split(self, value: Any) -> tuple[Any, Any]:
+        cls = type(value)
+        if cls in SCALARS:
+            if cls is int and value.bit_length() > 63:
+                return hex(value), ("hex", None)
+            return value, None
+        if field_defaults(cls) is not None:
+            return self._split_object(value)
+        if isinstance(value, MAPPINGS):
+            pairs = [(self.split(key), self.split(item)) for key, item in value.items()]
+            shapes: list[Any] = [(split_key[1], split_item[1]) for split_key, split_item in pairs]
+            plain = {split_key[0]: split_item[0] for split_key, split_item in pairs}
+            is_plain = not any(map(any, shapes))
+            if isinstance(value, frozendict):
+                return plain, (
+                    qualified_name(frozendict),
+                    None,
+                    *[LEVEL_9, shapes] * (not is_plain),
+                )
+            return plain, None if is_plain and cls is dict else (_get_mapping_name(value), shapes)
+        for name, collection in _COLLECTIONS.items():
+            if isinstance(value, collection):
+                items = list(map(self.split, value))
+                shapes = [shape for _, shape in items]
+                is_plain = name == "list" and not any(shapes)
+                return tuple(plain for plain, _ in items), None if is_plain else (name, shapes)
+        if zone := zone_name_of(value):
+            return to_plain(value), ("zone", zone)
+        if library := http_values.library_of(cls):
+            return http_values.split(value), ("http", library)
+        return to_plain(value), (qualified_name(cls), None)
+
+    def _split_object(self, value: Any) -> tuple[Any, Any]:
+        """Return the plain fields and the shape of a data class instance or Pydantic model."""
+        cls = type(value)
+        is_model = hasattr(value, "model_construct")
+        incomplete_before = self._incomplete_models
+        attributes = fields_of(value)
+        private = getattr(value, "__pydantic_private__", None) or {}
+        if not is_model:  # with what its constructor has computed
+            attributes |= {
+                name: attribute
+                for name, attribute in getattr(value, "__dict__", {}).items()
+                if not hasattr(cls, name) and not name.startswith("__")
+            }
+        elif (missing := missing_sentinel()) is not None:  # it is restored as a default
             attributes = {name: each for name, each in attributes.items() if each is not missing}
-    else:  # with what its constructor has computed
-        attributes |= {
-            name: attribute
-            for name, attribute in getattr(value, "__dict__", {}).items()
-            if not hasattr(cls, name) and not name.startswith("__")
-        }
-    fields = {name: split(attribute) for name, attribute in attributes.items()}
-    for name, attribute in (getattr(value, "__pydantic_private__", None) or {}).items():
-        with suppress(TypeError):  # such as a connection, which the model creates again
-            fields[name] = split(attribute)
-    shapes = {name: shape for name, (_, shape) in fields.items() if shape}
-    plain = {name: plain_field for name, (plain_field, _) in fields.items()}
-    if not is_model:
-        return plain, (qualified_name(cls), shapes)
-    name = qualified_name(_get_generic_metadata(cls)["origin"] or cls)
-    set_fields = sorted(value.model_fields_set)
-    return plain, (name, shapes, set_fields, *_list_type_arguments(cls))
+        if not self._with_private:
+            self._incomplete_models += bool(private)
+            private = {}
+            for name in list_excluded_fields(cls):
+                if has_default_value(value, name):
+                    attributes.pop(name, None)
+        fields = {name: self.split(attribute) for name, attribute in attributes.items()}
+        for name, attribute in private.items():
+            with suppress(TypeError):  # such as a connection, which the model creates again
+                fields[name] = self.split(attribute)
+        shapes = {name: shape for name, (_, shape) in fields.items() if shape}
+        if self._incomplete_models > incomplete_before:
+            shapes[LEVEL_9] = None
+        plain = {name: plain_field for name, (plain_field, _) in fields.items()}
+        if not is_model:
+            return plain, (qualified_name(cls), shapes)
+        name = qualified_name(_get_generic_metadata(cls)["origin"] or cls)
+        set_fields = sorted(value.model_fields_set)
+        return plain, (name, shapes, set_fields, *_list_type_arguments(cls))
 
 
 def _list_type_arguments(model: type) -> list[str]:
@@ -275,7 +307,7 @@ def is_kept_exactly(value: Any) -> bool:
         return True
     if isinstance(value, dict):
         return type(_MAPPINGS[_get_mapping_name(value)]()) is cls
-    return cls in _COLLECTIONS.values() and getattr(value, "maxlen", None) is None
+    return cls in (frozendict, *_COLLECTIONS.values()) and getattr(value, "maxlen", None) is None
 
 
 def join(plain: Any, shape: Any, likely: tuple[type, ...] = (), *, may_import: bool = True) -> Any:
@@ -295,6 +327,8 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = (), *, may_import: b
         return int(plain, 16)
     if name == "http":
         return http_values.join(plain, detail)
+    if detail is None and model_details:
+        return frozendict(join_part(plain, ("dict", model_details[1])))
     if name in _MAPPINGS:
         pairs = zip(plain.items(), detail, strict=True)
         items = {
@@ -311,44 +345,67 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = (), *, may_import: b
         raise LookupError(f"the class {name} does not exist, or is not imported")
     if detail is None:
         return from_plain(plain, cls)
-    fields = {key: join_part(field, detail.get(key)) for key, field in plain.items()}
-    if hasattr(cls, "model_construct"):
-        parameters = tuple(find(class_name) for class_name in model_details[1:])
-        # The name of any union is that of a class.
-        are_classes = all(parameters) and typing.Union not in parameters
-        if parameters and are_classes and cls.__pydantic_generic_metadata__["parameters"]:
-            cls = cls[parameters]
-        elif parameters:  # such as a TypeVar, which the annotation may have too
-            specializations = (
-                candidate
-                for candidate in likely
-                if _get_generic_metadata(candidate).get("origin") is cls
-            )
-            cls = next(
-                (
-                    candidate
-                    for candidate in specializations
-                    if _list_type_arguments(candidate) == model_details[1:]
-                ),
-                cls,
-            )
-        return restore_model(cls, fields, set(model_details[0] if model_details else fields))
-    return restore_instance(cls, fields)
+
+    def read_fields() -> Attributes:
+        return {key: join_part(field, detail.get(key)) for key, field in plain.items()}
+
+    if hasattr(cls, "model_construct") and (names := model_details[1:]):
+        cls = _specialize(cls, names, tuple(map(find, names)), likely)
+    set_fields = set(model_details[0] if model_details else plain)
+    return restore_object(cls, read_fields, set_fields, runs_code=LEVEL_9 in detail)
+
+
+def _specialize(
+    model: Any, names: list[str], arguments: tuple[Any, ...], likely: tuple[type, ...]
+) -> Any:
+    """Return a generic model with its stored type arguments, if those can be found."""
+    # The name of any union is that of a class.
+    are_classes = all(arguments) and typing.Union not in arguments
+    if are_classes and _get_generic_metadata(model)["parameters"]:
+        return model[arguments]
+    matches = (  # such as for a TypeVar, which the annotation may have too
+        candidate
+        for candidate in likely
+        if _get_generic_metadata(candidate).get("origin") is model
+        and _list_type_arguments(candidate) == names
+    )
+    return next(matches, model)
+
+
+def restore_object(
+    cls: Any, read: Callable[[], Attributes], set_fields: set[str], *, runs_code: bool
+) -> Any:
+    """Return an object with stored attributes; with `runs_code`, its class creates the others."""
+    is_model = hasattr(cls, "model_construct")
+
+    def restore(fields: Attributes) -> Any:
+        return (
+            _restore_model(cls, fields, set_fields) if is_model else _restore_instance(cls, fields)
+        )
+
+    if not runs_code or issubclass(cls, msgspec.Struct | tuple):
+        return restore(read())
+    instance, changes = rebuild(cls, read, restore)
+    if is_model:
+        return _update_model(instance, changes, set_fields)
+    for name, attribute in changes.items():
+        object.__setattr__(instance, name, attribute)
+    return instance
 
 
 def restore_all(cls: Any, objects: Iterable[dict[str, object]], set_fields: set[str]) -> list[Any]:
-    """Like `restore_model` or `restore_instance`, for many objects with exactly their fields."""
+    """Like `restore_object` without its code, for many objects with exactly their fields."""
     is_model = hasattr(cls, "model_construct")
     is_simple = cls.__dictoffset__ and not issubclass(cls, msgspec.Struct | tuple)
     if is_model and (cls.__private_attributes__ or cls.model_config.get("extra") == "allow"):
-        return [restore_model(cls, fields, set_fields) for fields in objects]
+        return [_restore_model(cls, fields, set_fields) for fields in objects]
     if not is_model and (
         not is_simple
         or any(
             inspect.isdatadescriptor(getattr(cls, name, None)) for name in field_names(cls) or ()
         )
     ):
-        return [restore_instance(cls, fields) for fields in objects]
+        return [_restore_instance(cls, fields) for fields in objects]
     set_attribute = object.__setattr__
     instances = []
     for fields in objects:
@@ -362,17 +419,19 @@ def restore_all(cls: Any, objects: Iterable[dict[str, object]], set_fields: set[
     return instances
 
 
-def restore_model(cls: Any, fields: dict[str, object], set_fields: set[str]) -> object:
+def _restore_model(cls: Any, fields: dict[str, object], set_fields: set[str]) -> object:
     """Create a Pydantic model from stored fields, without running its validators."""
     private = {name: fields.pop(name) for name in cls.__private_attributes__ if name in fields}
     if cls.model_config.get("table"):  # SQLModel, whose constructor validates nothing
         return cls(**fields)
-    declared_fields = {}
+    declared_fields: dict[str, object] = {}
     for name, field in cls.model_fields.items():
         if name not in fields and field.is_required():
             raise LookupError(f"{cls.__name__} has the new field {name}, which needs a default")
         declared_fields[name] = (
-            fields.pop(name) if name in fields else field.get_default(call_default_factory=True)
+            fields.pop(name)
+            if name in fields
+            else field.get_default(call_default_factory=True, validated_data=declared_fields)
         )
     model = cls.__new__(cls)
     extra = fields if cls.model_config.get("extra") == "allow" else None
@@ -391,7 +450,7 @@ def restore_model(cls: Any, fields: dict[str, object], set_fields: set[str]) -> 
     return model
 
 
-def update_model(model: Any, attributes: Mapping[str, object], set_fields: set[str]) -> object:
+def _update_model(model: Any, attributes: Mapping[str, object], set_fields: set[str]) -> object:
     """Set fields and private attributes of a Pydantic model without validation, and return it."""
     cls = type(model)
     for name, attribute in attributes.items():
@@ -406,7 +465,7 @@ def update_model(model: Any, attributes: Mapping[str, object], set_fields: set[s
     return model
 
 
-def restore_instance(cls: Any, fields: dict[str, object]) -> object:
+def _restore_instance(cls: Any, fields: dict[str, object]) -> object:
     """Create a data class instance from stored fields, avoiding its constructor if possible."""
     if (names := field_names(cls)) is None:
         raise TypeError(f"{qualified_name(cls)} is not a data class")

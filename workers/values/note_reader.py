@@ -6,16 +6,15 @@ the same fields here. Any other value is validated.
 """
 
 import sys
-from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from datetime import date, datetime
 from enum import Enum
 from itertools import repeat
 from operator import itemgetter
 from typing import Any
+from zoneinfo import ZoneInfo
 
-import attrs
 import msgspec
 
 from coord.workers.jobs.fields.type_notes import (
@@ -27,6 +26,7 @@ from coord.workers.jobs.fields.type_notes import (
 )
 from coord.workers.values.allowed_classes import (
     CONTAINERS,
+    FROZENDICT,
     Allowed,
     Member,
     allowed_by,
@@ -43,15 +43,12 @@ from coord.workers.values.class_traits import (
     traits_of,
     union_runs_code,
 )
-from coord.workers.values.classes import (
-    restore_all,
-    restore_instance,
-    restore_model,
-    update_model,
-)
+from coord.workers.values.classes import restore_all, restore_object
+from coord.workers.values.conversion import convert, instantiate
 from coord.workers.values.object_state import restore_attribute
-from coord.workers.values.plain import from_plain, to_plain
+from coord.workers.values.plain import from_plain
 from coord.workers.values.pydantic_types import validator_of
+from coord.workers.values.rebuilding import select_changes
 
 UNREAD: Any = sentinel("UNREAD")
 _TIMES = {class_name(cls): cls for cls in (date, datetime)}
@@ -113,8 +110,8 @@ def _try_plain_reading(plain: object, hint: Any) -> Any:
 
 def _mark_unset(value: Any, node: TypeNode) -> bool:
     """Mark a value's unset fields; return False as soon as a class differs from its node."""
-    cls = type(value)
-    if node.name not in (class_name(cls), cls.__name__):
+    cls: type = type(value)
+    if node.zone or node.name not in (class_name(cls), cls.__name__):
         return False
     if node.unset and is_model(cls):
         value.__pydantic_fields_set__.difference_update(node.unset)
@@ -123,7 +120,7 @@ def _mark_unset(value: Any, node: TypeNode) -> bool:
             _mark_unset(getattr(value, name, None), part) for name, part in node.parts.items()
         )
     if node.parts:
-        items = items_of(value, cls)
+        items = items_of(value, container_of(cls) or cls)
         first = node.parts[0]
         if (
             first
@@ -165,7 +162,7 @@ class _Builder:
             and node.name in _TIMES
             and node.sent.digest == digest_of_annotation(hint)
         ):
-            return from_plain(plain, _TIMES[node.name])
+            return self._in_zone(from_plain(plain, _TIMES[node.name]), node)
         if allowed_by(hint).has_metadata and (validator := validator_of(hint)):
             return validator.validated(self._choose(plain, hint, node, self._read_for_pydantic))
         return self._choose(plain, hint, node, self._read)
@@ -178,7 +175,16 @@ class _Builder:
                 return self.build(plain, hint, node)
             except _NotAllowed as error:
                 _warn(self._subject, str(error))
-        return plain if allowed.checked is Any else from_plain(plain, hint)
+        return convert(plain, hint)
+
+    def _in_zone(self, value: Any, node: TypeNode) -> Any:
+        """Return a datetime in the zone of its node; any other value as it is."""
+        if node.zone and isinstance(value, datetime):
+            try:
+                return value.astimezone(ZoneInfo(node.zone))
+            except KeyError, OSError, ValueError, OverflowError:
+                _warn(self._subject, f"the time zone {node.zone!r:.100} is not available here")
+        return value
 
     def _read_for_pydantic(self, plain: Any, hint: Any, node: TypeNode | None) -> Any:
         """Return a part with only its noted objects built, for Pydantic to validate the rest."""
@@ -210,6 +216,8 @@ class _Builder:
             self._choices[allowed, node.name] = _list_choices(allowed, node.name)
         reason = "the annotation does not allow that class, or its module is not imported"
         choices = self._choices[allowed, node.name]
+        if node.name in _TIMES and not choices and has_validators(hint):  # such as AwareDatetime
+            return self._in_zone(convert(plain, hint), node)
         if len(choices) > 1:  # as in `list[A] | list[B]`
             choices = sorted(choices, key=lambda choice: not _allows_items(choice[0], node))
         for member, cls in choices:
@@ -218,7 +226,8 @@ class _Builder:
                     return self._build_container(plain, member, node, read_part)
                 if is_data_class(cls):
                     return self._build_object(plain, cls, member, node)
-                return from_plain(plain, cls if issubclass(member.cls, Enum) else member.hint)
+                value = from_plain(plain, cls if issubclass(member.cls, Enum) else member.hint)
+                return self._in_zone(value, node)
             except msgspec.ValidationError:  # its message may quote a secret
                 reason = "that class does not accept the stored value"
         problem = f"it was sent with a {node.name.rpartition(':')[2]}, and {reason}"
@@ -233,7 +242,7 @@ class _Builder:
     def _build_container(
         self, plain: Any, member: Member, node: TypeNode, read_part: _ReadPart
     ) -> Any:
-        container: Any = member.container
+        container = member.container
         if not isinstance(plain, dict if container is dict else list | tuple):
             raise msgspec.ValidationError
         sent_as = CONTAINERS[node.name]
@@ -245,12 +254,10 @@ class _Builder:
         parts = self._restore_rows(items, hints, nodes) or [
             read_part(*part) for part in zip(items, hints, nodes, strict=True)
         ]
-        if member.cls in (deque, Counter, OrderedDict):
-            container = member.cls
-        if member.container is not dict:
-            return container(parts)
+        if container is not dict:
+            return member.create(parts)
         entries = dict(zip(items[::2], zip(parts[::2], parts[1::2], strict=True), strict=True))
-        return container(dict(entries[key] for key in plain))  # in the order of sending
+        return member.create(dict(entries[key] for key in plain))  # in the order of sending
 
     def _restore_rows(
         self, rows: list[Any], hints: list[Any], nodes: Sequence[TypeNode | None]
@@ -307,39 +314,38 @@ class _Builder:
         self, plain: Any, cls: Any, hint: Any, node: TypeNode, sent: SentObject
     ) -> Any:
         """Return an object with the attributes that it was sent with."""
-        try:
-            state = {
+
+        def read_state() -> dict[str, Any]:
+            return {
                 name: restore_attribute(stored, _hint_of(hint, name))
                 for name, stored in sent.state.items()
             }
+
+        try:
+            state = read_state()
         except Exception:  # noqa: BLE001 - see `restore_attribute`
             _warn(self._subject, f"a class within {cls.__name__} has changed, or is not imported")
             return self._validate_object(plain, cls, hint, node)
-        attributes = self._read_fields(plain, cls, hint, node, state)
-        instance = None
-        if sent.needs_constructor:  # only the class's own code can supply the rest
-            try:
-                instance = self._validate_object(plain, cls, hint, node)
-            except msgspec.ValidationError:
-                if not is_model(cls):  # a model gets the defaults of its private attributes
-                    raise
-        if type(instance) is not cls:
-            instance = None
         if is_model(cls):
-            none_fields = (
-                field.name
-                for field in fields_of(cls)
-                if field.key is not None and field.key not in plain
+            names: dict[Any, Any] = {field.key: field.name for field in fields_of(cls)}
+            keys: Any = [None] if None in names else plain  # a root model has no keys
+            given = {*(names.get(key, key) for key in keys), *(state.keys() - names.values())}
+            return restore_object(
+                cls,
+                lambda: self._read_fields(plain, cls, hint, node, read_state()),
+                given - {*node.unset, *sent.unset},
+                runs_code=sent.needs_constructor,
             )
-            given = attributes.keys() - {*node.unset, *sent.unset, *none_fields}
-            if instance is None:
-                return restore_model(cls, attributes, given)
-            return update_model(instance, _select_changes(instance, attributes, state), given)
-        if instance is None or isinstance(instance, msgspec.Struct | tuple):
-            return restore_instance(cls, attributes)
-        for name, attribute in _select_changes(instance, attributes, state).items():
-            object.__setattr__(instance, name, attribute)
-        return instance
+        attributes = self._read_fields(plain, cls, hint, node, state)
+        if sent.needs_constructor and not issubclass(cls, msgspec.Struct | tuple):
+            with suppress(msgspec.ValidationError):  # the object was valid when it was sent
+                instance = self._validate_object(plain, cls, hint, node)
+                unstored = {*traits_of(cls).hidden} - state.keys()
+                for name, attribute in select_changes(instance, attributes).items():
+                    if not (name in unstored and hasattr(instance, name)):
+                        object.__setattr__(instance, name, attribute)
+                return instance
+        return restore_object(cls, lambda: attributes, set(), runs_code=False)
 
     def _read_fields(
         self, plain: Any, cls: Any, hint: Any, node: TypeNode, state: dict[str, Any]
@@ -381,7 +387,7 @@ class _Builder:
             for field in fields_of(hint)
             if field.key in stored
         }
-        return _instantiate(cls, values)
+        return instantiate(cls, values)
 
     def _build_model(
         self, plain: Any, cls: Any, nodes: dict[str, TypeNode], unset: tuple[str, ...]
@@ -396,36 +402,6 @@ class _Builder:
         model = from_plain(plain, cls)
         model.__pydantic_fields_set__.difference_update(unset)
         return model
-
-
-def _select_changes(
-    instance: Any, attributes: dict[str, Any], state: Collection[str]
-) -> dict[str, Any]:
-    """Return the sent `attributes` that differ from those of a newly constructed object.
-
-    The object keeps its equal parts, because its code may have linked them, as in an index.
-    """
-    cls: type = type(instance)
-    hidden = traits_of(cls).hidden
-    changes = {}
-    for name, attribute in attributes.items():
-        constructed = getattr(instance, name, UNREAD)
-        if name in hidden and name not in state and constructed is not UNREAD:
-            continue  # it could not be stored
-        if not _is_same_part(constructed, attribute, is_in_plain_form=name not in state):
-            changes[name] = attribute
-    return changes
-
-
-def _is_same_part(constructed: object, sent: object, *, is_in_plain_form: bool) -> bool:
-    cls: Any = type(sent)
-    if not (is_data_class(cls) or container_of(cls)) or type(constructed) is not cls:
-        return False
-    try:
-        # The links of the constructed objects would make them unequal to the others.
-        return to_plain(constructed) == to_plain(sent) if is_in_plain_form else constructed == sent
-    except Exception:  # noqa: BLE001 - the value's own code may raise anything
-        return False
 
 
 def _hint_of(hint: Any, name: str) -> Any:
@@ -444,26 +420,6 @@ def _list_unordered_items(plain: Any) -> list[Any]:
     return [*pair for pair in plain.items()] if type(plain) is dict else list(plain)
 
 
-def _instantiate(cls: Any, values: dict[str, object]) -> Any:
-    """Create an object as msgspec does: with its hooks and validators, but no converters."""
-    if issubclass(cls, msgspec.Struct | tuple):
-        return cls(**values)
-    instance = object.__new__(cls)
-    for field in fields_of(cls):
-        if field.name in values:
-            object.__setattr__(instance, field.name, values[field.name])
-        elif field.make_default is not None:
-            object.__setattr__(instance, field.name, field.make_default())
-        else:
-            raise msgspec.ValidationError(f"Object missing required field `{field.name}`")
-    if attrs.has(cls):
-        attrs.validate(instance)
-    for hook in ("__post_init__", "__attrs_post_init__"):
-        if hasattr(instance, hook):
-            getattr(instance, hook)()
-    return instance
-
-
 def _list_choices(allowed: Allowed, name: str) -> list[tuple[Member, type]]:
     """Return the members that a node may stand for, each with the class to build."""
     if sent_as := CONTAINERS.get(name):
@@ -472,7 +428,8 @@ def _list_choices(allowed: Allowed, name: str) -> list[tuple[Member, type]]:
             for member in allowed.members
             if member.container and (member.container is dict) == (sent_as is dict)
         ]
-        similar.sort(key=lambda member: member.container is not sent_as)
+        exact_class = frozendict if name == FROZENDICT else sent_as
+        similar.sort(key=lambda each: (each.cls is not exact_class, each.container is not sent_as))
         return [(member, member.cls) for member in similar]
     choices = [(member, member.cls) for member in allowed.members if not member.container]
     choices += [

@@ -1,17 +1,20 @@
 """Writes the type note of a value, and finds the classes that its annotation does not allow."""
 
 from collections.abc import Sequence
+from datetime import date, datetime
+from decimal import Decimal
 from enum import Enum
 from numbers import Number
 from os import PathLike
 from pathlib import PurePath
 from typing import Any
+from uuid import UUID
 
 from msgspec.structs import replace
 
 from coord.workers.jobs.fields.type_notes import SentObject, TypeNode
 from coord.workers.values.allowed_classes import (
-    SCALARS,
+    FROZENDICT,
     Allowed,
     Member,
     allowed_by,
@@ -24,7 +27,8 @@ from coord.workers.values.allowed_classes import (
     is_model,
     items_of,
 )
-from coord.workers.values.class_traits import ClassTraits, traits_of
+from coord.workers.values.class_traits import ClassTraits, has_validators, traits_of
+from coord.workers.values.classes import SCALARS, zone_name_of
 from coord.workers.values.object_state import (
     are_implied,
     have_only_implied_fields,
@@ -37,10 +41,11 @@ from coord.workers.values.object_state import (
     walk_mutable_parts,
 )
 from coord.workers.values.plain import is_dumped_by_pydantic
-from coord.workers.values.pydantic_types import is_of_pydantic, missing_sentinel
+from coord.workers.values.pydantic_types import has_default_value, is_of_pydantic, missing_sentinel
 
 UNKNOWN: Any = sentinel("UNKNOWN")
 """Stands for an annotation that only the receiver knows, such as that of a signal."""
+_SIMPLE_CLASSES = SCALARS | {date, datetime, Decimal, UUID}  # their annotation restores them
 
 
 class NoteWriter:
@@ -53,17 +58,20 @@ class NoteWriter:
         lost: the first class that arrives as another class; None if there is none.
         undeclared: a class that arrives as an unequal value, in a container whose annotation
             names no types, as `dict`; None if there is none.
+        refusal: why the value must not be sent; "" if it may.
     """
 
     def __init__(self) -> None:
         self.lost: type | None = None
         self.undeclared: type | None = None
+        self.refusal = ""
         self._sent_objects = 0
         self._unvalidated_states = 0
         self._links = 0
         self._root: object = None
         self._part_ids: set[int] | None = None
         self._enclosing_ids: list[int] = []
+        self._enclosing_code = 0  # how many of these objects run code
 
     def describe(self, value: Any, hint: Any) -> TypeNode | None:
         """Return the node for a value that has a plain form; None if it needs none."""
@@ -76,13 +84,15 @@ class NoteWriter:
             return None if cls in SCALARS else self._describe_fully(value)
         allowed = allowed_by(hint)
         if cls in SCALARS:
-            is_needed = allowed.is_union and allowed.checked is not Any
-            is_member = is_needed and any(member.cls is cls for member in allowed.members)
+            is_choice = allowed.is_union and allowed.checked is not Any
+            is_member = is_choice and any(member.cls is cls for member in allowed.members)
             return TypeNode(class_name(cls)) if is_member else None
         if allowed.is_plain and is_plain_value(value, with_tuples=True):
             return None
         member = find_member(cls, allowed)
         if member is None or (cls is not member.cls and _is_converted_to(cls, member)):
+            if (zone := zone_name_of(value)) and has_validators(hint):  # such as AwareDatetime
+                return TypeNode(class_name(datetime), is_implied=True, zone=zone)
             self._note_loss(value, allowed)
             return None
         sent_before = self._sent_objects
@@ -101,13 +111,14 @@ class NoteWriter:
             return None  # `str | Path` is documented to arrive as text
         else:
             cls = cls if isinstance(value, Enum) and issubclass(member.cls, Enum) else member.cls
-            node = TypeNode(class_name(cls))
+            node = TypeNode(class_name(cls), zone=zone_name_of(value))
         # Omit the node if the receiver would choose the same class from the annotation.
         is_subclass = cls is not member.cls and not container
         is_implied = not (allowed.is_union or is_subclass or allowed.checked is Any)
-        if is_implied and self._sent_objects > sent_before:
-            return replace(node, is_implied=True)
-        return None if is_implied and not node.parts and not node.unset else node
+        if not is_implied:
+            return node
+        is_needed = node.parts or node.unset or node.zone or self._sent_objects > sent_before
+        return replace(node, is_implied=True) if is_needed else None
 
     def _describe_fully(self, value: Any) -> TypeNode | None:
         """Return the node for a value whose annotation is unknown."""
@@ -116,22 +127,25 @@ class NoteWriter:
             return self._describe_object(value, cls, UNKNOWN)
         if container := container_of(cls):
             node = self._describe_container(value, container, None)
-            return node if node.parts or container not in (list, dict) else None
-        return None if _is_like_scalar(value) else TypeNode(class_name(cls))
+            return node if node.parts or node.name not in ("list", "dict") else None
+        return (
+            None if _is_like_scalar(value) else TypeNode(class_name(cls), zone=zone_name_of(value))
+        )
 
     def _describe_container(self, value: Any, container: type, member: Member | None) -> TypeNode:
+        name = FROZENDICT if isinstance(value, frozendict) else container.__name__
         if member is None and is_plain_value(value, with_tuples=False):
-            return TypeNode(container.__name__)
+            return TypeNode(name)
         is_sequence = member is not None and container in (list, tuple)
         if member and is_sequence and len(item_hints := member.part_hints()) == 1:
             if are_implied(value, item_hints[0]):
-                return TypeNode(container.__name__)
+                return TypeNode(name)
             if nodes := self._describe_rows(value, item_hints[0]):
-                return TypeNode(container.__name__, nodes)
+                return TypeNode(name, nodes)
         items = items_of(value, container)
         hints = member.item_hints(items) if member else [UNKNOWN] * len(items)
         parts = list(map(self._describe, items, hints, strict=False))
-        return TypeNode(container.__name__, parts if any(parts) else None)
+        return TypeNode(name, parts if any(parts) else None)
 
     def _describe_rows(self, rows: Sequence[Any], hint: Any) -> list[TypeNode | None]:
         """Return the nodes of simple objects of one class, as a shortcut; [] for other items."""
@@ -153,23 +167,27 @@ class NoteWriter:
         return list(map(nodes.get, unset))
 
     def _describe_object(self, value: Any, cls: type, hint: Any) -> TypeNode:
+        traits = traits_of(cls)
         self._enclosing_ids.append(id(value))
-        node = self._describe_attributes(value, cls, hint)
+        self._enclosing_code += traits.runs_code
+        node = self._describe_attributes(value, cls, hint, traits)
+        self._enclosing_code -= traits.runs_code
         self._enclosing_ids.pop()
         return node
 
-    def _describe_attributes(self, value: Any, cls: type, hint: Any) -> TypeNode:
-        traits = traits_of(cls)
+    def _describe_attributes(
+        self, value: Any, cls: type, hint: Any, traits: ClassTraits
+    ) -> TypeNode:
         sent_before = self._sent_objects
         links_before = self._links
         parts = {}
         state: dict[str, tuple[Any, Any]] = {}
+        implied = SCALARS if hint is UNKNOWN else _SIMPLE_CLASSES
         for field in fields_of(cls if hint is UNKNOWN else hint):
             part = getattr(value, field.name, None)
             is_invalid = part is traits.invalid_defaults.get(field.name, ...)
-            if not is_invalid and (
-                part is None or (type(part) is field.hint and field.hint in SCALARS)
-            ):
+            is_exact = type(part) is field.hint and field.hint in implied and not zone_name_of(part)
+            if not is_invalid and (part is None or is_exact):
                 continue
             if part is not None and part is missing_sentinel():
                 continue
@@ -178,7 +196,8 @@ class NoteWriter:
             if field.name in traits.hidden and self._is_link(part):
                 continue  # describing it might lead back to this object
             if node := self._describe(part, UNKNOWN if hint is UNKNOWN else field.hint):
-                parts[field.name] = node
+                key = "" if field.key is None else field.key
+                parts[field.name] = node if key == field.name else replace(node, key=key)
             if traits.is_table or field.name in traits.hidden:
                 continue
             # A type that only Pydantic could convert changes the plain form of the whole field.
@@ -188,16 +207,20 @@ class NoteWriter:
                 and is_dumped_by_pydantic(part)
             )
             needs_state = is_invalid or is_dumped or not is_restored(part, field.hint, traits)
-            if needs_state and (stored := store_attribute(part, field.hint)):
+            if needs_state and (stored := self._store(part, field.hint)):
                 state[field.name] = stored
                 self.lost = lost_before
         node = TypeNode(
             class_name(cls), parts or None, list_unset_fields([value])[0] if is_model(cls) else ()
         )
+        if traits.excluded:
+            self._check_excluded_fields(value)
         if traits.is_table:
             return node
         needs_constructor = not self._store_other_attributes(value, traits, state)
-        # A stored link arrives as a copy. Any object around it may have the code that has set it.
+        # A stored link arrives as a copy, and a private attribute does not arrive at all. The code
+        # that has set it may be that of its own object, or of any object around it.
+        self._links += traits.has_private
         needs_constructor |= traits.runs_code and self._links > links_before
         if traits.is_passive and not state and self._sent_objects == sent_before:
             return node
@@ -222,11 +245,33 @@ class NoteWriter:
             # No constructor can create a field that the sender has given, so any copy is better.
             is_given = name in traits.hidden and not is_link
             is_storable = is_given or is_copied_exactly(attribute, self._enclosing_ids)
-            if is_storable and (stored := store_attribute(attribute, Any)):
+            if is_storable and (stored := self._store(attribute, Any)):
                 state[name] = stored
             else:
                 is_complete = False
         return is_complete
+
+    def _store(self, attribute: object, hint: Any) -> tuple[object, object] | None:
+        """Like `store_attribute`, and check the models within the attribute."""
+        for part in walk_mutable_parts(attribute, with_attributes=True):
+            if is_model(type(part)):
+                self._check_excluded_fields(part)
+        return store_attribute(attribute, hint)
+
+    def _check_excluded_fields(self, value: Any) -> None:
+        """Set `refusal` if a model would arrive with another value in an excluded field."""
+        cls: type = type(value)
+        for name in traits_of(cls).excluded:
+            if has_default_value(value, name):
+                continue
+            if self._enclosing_code and self._is_link(getattr(value, name, None)):
+                self._links += 1  # as to a parent, whose validator sets it again
+            else:
+                self.refusal = (
+                    f"{cls.__name__}.{name} has exclude=True, so it is not stored, but it differs"
+                    " from its default. Remove exclude=True, reset the field, or pass its value"
+                    " separately"
+                )
 
     def _is_link(self, attribute: object) -> bool:
         """Tell whether an attribute refers to a part of the value, as an index or a parent does."""

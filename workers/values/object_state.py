@@ -1,18 +1,20 @@
 """Finds the attributes of an object that its plain form and its annotations do not restore.
 
 A type note carries these attributes in the form in which a journal stores the result of a step.
+It never carries the private attributes or the excluded fields of a model.
 """
 
 from collections import deque
 from collections.abc import Container, Iterator, Sequence
+from datetime import datetime
 from itertools import chain, repeat
 from operator import attrgetter, is_
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import msgspec
 
 from coord.workers.values.allowed_classes import (
-    SCALARS,
     Member,
     allowed_by,
     container_of,
@@ -22,12 +24,12 @@ from coord.workers.values.allowed_classes import (
     is_model,
 )
 from coord.workers.values.class_traits import ClassTraits, has_validators, traits_of
-from coord.workers.values.classes import classes_in, is_kept_exactly, join, split
-from coord.workers.values.plain import is_converted_type
+from coord.workers.values.classes import SCALARS, classes_in, is_kept_exactly, join, split
+from coord.workers.values.plain import MAPPINGS, is_converted_type
 
 _NONE = {type(None)}
 _FLAT_CONTAINERS = (list, set, frozenset, tuple, dict)
-_CONTAINERS = (*_FLAT_CONTAINERS, deque)
+_CONTAINERS = (*_FLAT_CONTAINERS, deque, frozendict)
 
 
 def is_plain_value(value: Any, *, with_tuples: bool) -> bool:
@@ -55,7 +57,7 @@ def are_implied(values: Sequence[Any], hint: Any) -> bool:
     if not classes:
         return True
     allowed = allowed_by(hint)
-    if not allowed.members:
+    if not allowed.members or allowed.has_new_form:
         return is_plain_value(list(values), with_tuples=False)
     if allowed.is_plain and classes <= SCALARS:
         return classes <= {member.cls for member in allowed.members}
@@ -65,6 +67,9 @@ def are_implied(values: Sequence[Any], hint: Any) -> bool:
     if is_data_class(member.cls):
         is_passive = traits_of(member.cls).is_passive
         return is_passive and have_only_implied_fields(values, member) and not _have_unset(values)
+    if member.cls is datetime:
+        zone_classes = set(map(type, map(attrgetter("tzinfo"), values)))
+        return not any(issubclass(zone_class, ZoneInfo) for zone_class in zone_classes)
     if member.container is None:
         return not is_converted_type(member.cls)
     part_hints = member.part_hints()
@@ -79,12 +84,13 @@ def have_only_implied_fields(objects: Sequence[Any], member: Member) -> bool:
     """Tell whether objects of exactly a member's class have no state, and no parts with nodes."""
     traits = traits_of(member.cls)
     fields = fields_of(member.hint)
-    if traits.hidden or traits.invalid_defaults or {*map(type, objects)} != {member.cls}:
+    if traits.hidden or traits.has_private or traits.invalid_defaults:
+        return False
+    if {*map(type, objects)} != {member.cls}:
         return False
     if is_model(member.cls):
-        for others in ("__pydantic_extra__", "__pydantic_private__"):
-            if any(map(attrgetter(others), objects)):
-                return False
+        if any(map(attrgetter("__pydantic_extra__"), objects)):
+            return False
     elif traits.runs_code and hasattr(objects[0], "__dict__"):
         attributes = {*chain.from_iterable(map(vars, objects))}
         if attributes - {field.name for field in fields}:
@@ -138,7 +144,7 @@ def is_restored(value: Any, hint: Any, traits: ClassTraits) -> bool:
     """
     cls: type = type(value)
     allowed = allowed_by(hint)
-    if not allowed.members:
+    if not allowed.members or allowed.has_new_form:
         return is_plain_value(value, with_tuples=False)
     if value is None or (not traits.is_validated and is_plain_value(value, with_tuples=False)):
         return True
@@ -147,7 +153,8 @@ def is_restored(value: Any, hint: Any, traits: ClassTraits) -> bool:
     member = find_member(cls, allowed)
     if member is not None and member.container and not is_data_class(cls):
         is_converted = not traits.runs_code and not traits.is_validated
-        if cls is not member.container and not (is_converted and member.cls is member.container):
+        container = frozendict if member.cls is frozendict else member.container
+        if cls is not container and not (is_converted and member.cls is container):
             return False
         items = [*chain.from_iterable(value.items())] if container_of(cls) is dict else list(value)
         return all(
@@ -162,14 +169,15 @@ def is_restored(value: Any, hint: Any, traits: ClassTraits) -> bool:
 
 
 def other_attributes(value: Any, traits: ClassTraits) -> dict[str, object]:
-    """Return what an object has besides the fields that can be read from its plain form."""
-    attributes = {name: getattr(value, name) for name in traits.hidden if hasattr(value, name)}
+    """Return what is stored of an object besides the fields of its plain form."""
+    hidden = (name for name in traits.hidden if name not in traits.excluded)
+    attributes = {name: getattr(value, name) for name in hidden if hasattr(value, name)}
     cls = type(value)
     if is_model(cls):
         for name, extra in (value.__pydantic_extra__ or {}).items():
             if not is_plain_value(extra, with_tuples=False):
                 attributes[name] = extra
-        return attributes | (value.__pydantic_private__ or {})
+        return attributes
     if traits.runs_code:  # what its constructor has computed
         names = {field.name for field in fields_of(cls)}
         for name, attribute in getattr(value, "__dict__", {}).items():
@@ -202,7 +210,7 @@ def walk_mutable_parts(value: object, *, with_attributes: bool) -> Iterator[Any]
             if with_attributes:
                 unvisited += other_attributes(part, traits).values()
         else:
-            unvisited += dict.values(part) if isinstance(part, dict) else part
+            unvisited += part.values() if isinstance(part, MAPPINGS) else part
 
 
 def is_copied_exactly(attribute: object, enclosing_ids: Container[int]) -> bool:
@@ -220,7 +228,7 @@ def is_copied_exactly(attribute: object, enclosing_ids: Container[int]) -> bool:
 def store_attribute(value: object, hint: Any) -> tuple[object, object] | None:
     """Return an attribute's plain form and shape; None if these do not restore it."""
     try:
-        stored = split(value)
+        stored = split(value, with_private=False)
         if stored[1] is not None:
             restore_attribute(msgspec.msgpack.decode(msgspec.msgpack.encode(stored)), hint)
     except Exception:  # noqa: BLE001 - such as for a lock; the value's own code may raise anything

@@ -36,6 +36,7 @@ from coord.workers.values.pydantic_types import (
     validator_of,
 )
 
+MAPPINGS = (dict, frozendict)
 _BYTES = (bytes, bytearray, memoryview)
 _CONTAINER_TYPES = frozenset({list, tuple, dict})
 _DENOMINATOR_MAX = 10**6
@@ -207,7 +208,7 @@ def _may_hold_sets(parts: Iterable[Any]) -> bool:
 
 def _get_original_parts(value: Any, plain: Any) -> Iterable[object]:
     """Return the elements or fields of `value` that correspond to the parts of `plain`."""
-    if isinstance(value, dict):
+    if isinstance(value, MAPPINGS):
         return map(value.get, plain)
     if isinstance(value, list | tuple | set | frozenset | deque):
         return value
@@ -304,16 +305,3 @@ def _to_simplest_fraction(number: float) -> Fraction:
         if approximation == number or float(approximation) == number
         else Fraction(number)
     )
-
-
-def checkable(hint: Any) -> Any:
-    """Return `hint` if Pydantic or msgspec can check it; otherwise return Any."""
-    if validator_of(hint):
-        return hint
-    try:
-        msgspec.convert(None, builtin_container_of(hint) or hint)
-    except msgspec.ValidationError:
-        return hint
-    except TypeError, NameError:  # NameError: a field's type is imported only for type checkers
-        return Any
-    return hint

@@ -5,6 +5,7 @@ import functools
 import inspect
 import re
 import sys
+import types
 import typing
 from collections.abc import Callable
 from contextlib import suppress
@@ -201,6 +202,36 @@ def list_sent_fields(model: Any, validator: object) -> list[tuple[str, str, bool
         for name, field in model.model_fields.items()
         if not field.exclude
     ]
+
+
+def list_excluded_fields(cls: type) -> tuple[str, ...]:
+    """Return the fields that a model declares with `exclude=True`; () for any other class."""
+    fields = getattr(cls, "__pydantic_fields__", {}) if hasattr(cls, "model_construct") else {}
+    return tuple(name for name, field in fields.items() if field.exclude)
+
+
+def has_default_value(model: Any, name: str) -> bool:
+    """Tell whether a field of a model would get an equivalent value if it was not given."""
+    field = type(model).model_fields[name]
+    value = getattr(model, name, None)
+    is_given = name in model.__pydantic_fields_set__
+    # A factory may make another value each time, such as a client. But a container can be filled.
+    if field.default_factory and not (is_given or isinstance(value, list | dict | set)):
+        return True
+    try:
+        default = field.get_default(call_default_factory=True, validated_data=vars(model))
+        return not field.is_required() and bool(value is default or value == default)
+    except Exception:  # noqa: BLE001 - factories and comparisons are user code
+        return False
+
+
+def run_after_validators(model: Any) -> None:
+    """Call the validators that get a finished model, without a context."""
+    for validator in type(model).__pydantic_decorators__.model_validators.values():
+        if validator.info.mode == "after":
+            takes_info = len(inspect.signature(validator.func).parameters) > 1
+            info = types.SimpleNamespace(context=None, config=None, mode="python")
+            validator.func(model, *[info] * takes_info)
 
 
 def dump_custom_type(instance: object) -> object:

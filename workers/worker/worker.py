@@ -102,6 +102,8 @@ class Worker:
         self._unserved_functions: dict[str, str] = {}
         """The job functions whose queue this worker does not serve, with that queue."""
         self._needs_relay_notice = crew is None  # a caller with a pool manages the relays
+        self.has_registered = asyncio.Event()
+        """Set once the worker has published its functions, and what its application requires."""
         self.shutdown = Shutdown()
         self.tally = WorkerCounters()
         self._statistics = StatisticsWriter(client, self._timer, self.entry)
@@ -367,6 +369,7 @@ class Worker:
         )
         await self._unless_stopped(self._require_seals_if_new())
         if await self._unless_stopped(registration.enter()):
+            self.has_registered.set()
             await self._unless_stopped(self._log_unserved())
             await self._unless_stopped(self._warn_about_outboxes())
             # This needs a task of its own: a task group that fails while it is ending leaves its

@@ -66,3 +66,24 @@ def test_no_file_of_a_member_has_the_secret_and_the_application_shows_it(tmp_pat
     assert SECRET in outcomes[job]
     assert {row["meaning"] for row in rows} == {"encrypted (key 7)"}
     assert [row["records"] for row in rows if row["where"] == "dead"] == [1]
+
+
+def run_python(folder, cluster, words):
+    return subprocess.run(
+        [sys.executable, *words.split()],
+        cwd=folder,
+        env=os.environ | {"COORD_ENDPOINTS": cluster.endpoints},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
+
+
+def test_a_worker_that_finds_no_jobs_still_makes_commands_refuse_plain_arguments(tmp_path):
+    (tmp_path / "shop.py").write_text(APP)
+    with started_cluster(tmp_path, nodes=1) as cluster:
+        run_python(tmp_path, cluster, "-m coord.cli worker start -A shop:app -c 1 --until-empty")
+        refused = run_python(tmp_path, cluster, f"-m coord.cli job submit charge card={SECRET}")
+    assert refused.returncode
+    assert "charge requires encryption" in refused.stderr

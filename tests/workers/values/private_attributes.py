@@ -1,19 +1,21 @@
-"""Schedules whose argument has an excluded password, and a search for it in type notes."""
+"""Schedules whose argument has a computed password, and a search for it in type notes."""
 
 import base64
 import re
 import zlib
-
-import pydantic
+from dataclasses import dataclass
 
 from coord.workers import NoRetry, Pipeline, Stage, listed
 
 PASSWORD = "correct horse"
 
 
-class Login(pydantic.BaseModel):
+@dataclass
+class Login:
     user: str
-    password: str = pydantic.Field("", exclude=True)
+
+    def __post_init__(self):
+        self.password = ""
 
 
 def schedule_logins(app):
@@ -26,7 +28,9 @@ def schedule_logins(app):
         raise NoRetry("a dead job keeps its headers")
 
     for password in (f"old {PASSWORD}", PASSWORD):  # the change is in the history
-        call = log_in.call(Login(user="ann", password=password))
+        login = Login("ann")
+        login.password = password
+        call = log_in.call(login)
         app.schedule("job", "0 * * * *", call)
         app.schedule("line", "0 * * * *", Pipeline("line", (Stage("only", listed(call)),)))
     return seen

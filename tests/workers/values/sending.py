@@ -4,6 +4,7 @@ import dataclasses
 import sqlite3
 from collections import deque
 from contextlib import closing
+from datetime import datetime
 from functools import partial
 
 import attrs
@@ -32,7 +33,9 @@ def visible(value):
         )
     if isinstance(value, set | frozenset):
         return isinstance(value, set), sorted(map(visible, value), key=repr)
-    if isinstance(value, dict):
+    if isinstance(value, datetime):
+        return cls, value.isoformat(), getattr(value.tzinfo, "key", None)
+    if isinstance(value, dict | frozendict):
         return cls, [(visible(key), visible(item)) for key, item in value.items()]
     if isinstance(value, list | tuple | deque):
         return cls, list(map(visible, value))

@@ -20,6 +20,7 @@ from typing import (
     NamedTuple,
     NewType,
     NotRequired,
+    ReadOnly,
     TypedDict,
     TypeVar,
 )
@@ -45,6 +46,11 @@ Cents = Annotated[
 ]
 DAY = date(2031, 5, 4)
 MOMENT = datetime(2031, 5, 4, 9, tzinfo=UTC)
+
+LESSON = datetime(2031, 10, 26, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
+UNSET = sentinel("UNSET")
+type Json = dict[str, Json] | list[Json] | str | int | float | bool | None
+type Nested[Leaf] = Leaf | list[Nested[Leaf]]
 
 
 class Level(enum.Enum):
@@ -236,10 +242,10 @@ class Mail(BaseModel):
 
 
 class Session(BaseModel, extra="allow"):
-    token: str = Field(exclude=True)
+    token: str = Field(default_factory=lambda: "token", exclude=True)
     retries: int = Field(3, exclude=True)
     data: dict[str, Any] = {}
-    _number: int = pydantic.PrivateAttr(default_factory=lambda: next(NUMBERS))
+    _number: int = pydantic.PrivateAttr(default_factory=lambda: 7)
 
 
 class Swapped(BaseModel):
@@ -348,6 +354,32 @@ class Loose:
     sizes: Sequence[int]
 
 
+class Quote(TypedDict, extra_items=Decimal):
+    day: ReadOnly[date]
+
+
+class Prices(TypedDict, extra_items=Decimal):
+    shop: str
+
+
+class MorePrices(Prices):
+    pass
+
+
+@dataclass
+class Correction:
+    price: Decimal | UNSET
+    prices: Prices
+
+
+class Lesson(BaseModel):
+    at: datetime
+    aware: pydantic.AwareDatetime
+    cents: Cents
+    price: Decimal | MISSING = MISSING
+    by_day: frozendict[date, Decimal] = frozendict()
+
+
 Answer = Accept | Decline
 Change = Opened | Closed
 NO = Decline(user="ann")
@@ -411,7 +443,7 @@ VALUES = {
         Mail,
         Mail(attachment=b"YWJjZA==", cover=b"YWJj", body='{"a": 1}', words="a,b"),
     ),
-    "private and excluded": (Session, Session(token="t", data={"day": DAY, "no": NO}, more=DAY)),
+    "private and excluded": (Session, Session(data={"day": DAY, "no": NO}, more=DAY)),
     "alias of another field": (Swapped, Swapped(second=1)),
     "types that Pydantic dumps": (
         Network,
@@ -445,6 +477,23 @@ VALUES = {
     "deque": (deque[date], deque([DAY])),
     "deque of a union": (deque[Change], deque([Closed("a")])),
     "counter": (Counter[str], Counter("aab")),
+    "frozendict": (frozendict[str, Change], frozendict(b=Closed("a"), a=FORCED)),
+    "ReadOnly and extra items": (Quote, {"day": DAY, "tea": Decimal("1.50")}),
+    "inherited extra items": (list[MorePrices], [{"shop": "a", "tea": Decimal(2)}]),
+    "sentinel": (Decimal | UNSET, Decimal("1.50")),
+    "new forms in a dataclass": (
+        Correction,
+        Correction(Decimal(1), {"shop": "a", "tea": Decimal(2)}),
+    ),
+    "recursive alias": (Json, {"paid": [1, {"by": None}]}),
+    "generic recursive alias": (Nested[Decimal], [Decimal(1), [[Decimal(2)]]]),
+    "datetime in a zone": (datetime, LESSON),
+    "zones in a list": (list[datetime | None], [MOMENT, LESSON, None]),
+    "zone with a validator": (pydantic.AwareDatetime, LESSON),
+    "zones in a model": (
+        Lesson,
+        Lesson(at=LESSON, aware=LESSON, cents=1, price=2, by_day=frozendict({DAY: 3})),
+    ),
 }
 QUICK_WAYS = ("argument", "durable argument", "result", "child", "stage item", "signal")
 
@@ -491,7 +540,8 @@ class Generator:
     TRAPS = ("validator", "serializer", "invalid default", "deadline")
     LEAVES = (
         (int, 7), (str, "text"), (date, DAY), (datetime, MOMENT), (Decimal, Decimal("2.50")),
-        (UUID, UUID(int=3)), (Level, Level.HIGH),
+        (UUID, UUID(int=3)), (Level, Level.HIGH), (datetime, LESSON),
+        (Prices, {"shop": "a", "tea": Decimal(2)}), (Json, {"paid": [1]}),
     )  # fmt: skip
 
     def __init__(self, seed):
@@ -515,13 +565,16 @@ class Generator:
             (list[hint], lambda: [make() for _ in range(count(4))]),
             (tuple[hint, ...], lambda: tuple(make() for _ in range(count(4)))),
             (dict[str, hint], lambda: {key: make() for key in "zam"[: count(4)]}),
+            (frozendict[str, hint], lambda: frozendict({key: make() for key in "za"[: count(3)]})),
+            (TypedDict(self._name(), {}, extra_items=hint), lambda: {"more": make()}),
         ])  # fmt: skip
 
     def _union(self, depth):
         """Return a union of classes with the same fields, and perhaps of a simple type."""
         fields = self._fields(depth)
         members = [self._class(depth, fields) for _ in range(2)]
-        members += [self.annotation(0) for _ in range(self._random.randrange(2))]
+        simple = self._random.sample(self.LEAVES[:-2], self._random.randrange(2))
+        members += [(hint, lambda value=value: value) for hint, value in simple]
         hint = reduce(or_, (hint for hint, _ in members))
         return hint, lambda: self._random.choice(members)[1]()
 
@@ -598,6 +651,9 @@ def test_generated_values_arrive_as_in_a_direct_call(seed, tmp_path, caplog):
     generator = Generator(seed)
     hint, make = generator.annotation(depth=3)
     value = make()
+    if seed % 3 == 0:  # Pydantic does not accept these forms in a model
+        hint = TypedDict("Outer", {"inner": ReadOnly[hint | UNSET]})  # noqa: UP013
+        value = {"inner": value}
     generator.runs = 0
     generator.is_late = True
     codecs = [Compression(), Encryption({1: bytes(32)})] if seed % 2 else ()

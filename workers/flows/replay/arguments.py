@@ -94,7 +94,8 @@ def _build_record(
     """Return a record of the noted and the validated arguments; None if there can be none."""
     if names := kwargs.keys() & {*run.declared.validated(), *noted_names}:
         with suppress(*UNREADABLE_VALUE):
-            value, shape = run.values.encode_as({name: kwargs[name] for name in names}, Any)
+            arguments = {name: kwargs[name] for name in names}
+            value, shape = run.values.encode_as(arguments, Any, with_private=False)
             return Record(Kind.ARGUMENTS, Status.DONE, value=value, types=shape)
     return None
 

@@ -67,7 +67,12 @@ from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.errors import JobFailed
 from coord.workers.jobs.fields.encoded import is_marked
-from coord.workers.jobs.fields.type_notes import has_sent_objects, warn_of_lost_types
+from coord.workers.jobs.fields.type_notes import (
+    has_sent_objects,
+    warn_of_lost_types,
+    without_sent_objects,
+    without_zones,
+)
 from coord.workers.jobs.job import (
     OBJECT_JOURNAL_FORMAT,
     JobId,
@@ -77,7 +82,7 @@ from coord.workers.jobs.job import (
     encode_outcome,
     is_done,
 )
-from coord.workers.jobs.lifecycle.durable import DEAD_OUTCOME, NOTES
+from coord.workers.jobs.lifecycle.durable import DEAD_OUTCOME, NOTES, VALUE_JOURNAL_FORMAT
 from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.jobs.states import State
 from coord.workers.values.classes import SCALARS
@@ -421,39 +426,45 @@ class Children:
                 reads_notes = self._run.mark.reads_type_notes
                 if reads_notes and any(outcome and outcome._type_note for _, _, outcome in found):
                     self._run.mark_type_note_read()
-                with_objects = {
-                    job
+                formats = {
+                    job: self._find_needed_format(outcome)
                     for job, _, outcome in found
-                    if reads_notes and outcome and self._has_objects(outcome)
+                    if reads_notes and outcome and outcome._type_note
                 }
-                if with_objects:
+                if VALUE_JOURNAL_FORMAT in formats.values():
+                    self._run.mark_level_9_value()
+                elif OBJECT_JOURNAL_FORMAT in formats.values():
                     self._run.mark_objects_restored()
                 for job, stored, outcome in found:
                     if job not in self._outcome_names:
                         name = f"{task_calls.prefix.partition('/')[0]}/{ENDINGS}{job}"
                         self._outcome_names[job] = name
                         record = _build_outcome_record(stored, outcome, reads_notes=reads_notes)
-                        if job in with_objects:
-                            record = replace(record, format=OBJECT_JOURNAL_FORMAT)
+                        if formats.get(job):
+                            record = replace(record, format=formats[job])
                         self._run.journal.keep(name, record, is_lazy=True)
         records = self._run.journal.records
         names = self._outcome_names
         return {job: records[names[job]].ended_unix_ms for job in jobs if job in names}
 
-    def _has_objects(self, outcome: JobOutcome) -> bool:
-        """Tell whether a job's result might have objects that are restored without validation."""
+    def _find_needed_format(self, outcome: JobOutcome) -> int:
+        """Return the journal format that the type note of a result might need; 0 for any."""
         try:
             codecs = self._run.declared.codecs
-            return has_sent_objects(
-                unseal_note(codecs, outcome.name, RESULT_NOTE, outcome._type_note)
-            )
+            note = unseal_note(codecs, outcome.name, RESULT_NOTE, outcome._type_note)
         except StorageUnavailable:
-            return True
+            return VALUE_JOURNAL_FORMAT
+        if without_zones(note) != note:
+            return VALUE_JOURNAL_FORMAT
+        return OBJECT_JOURNAL_FORMAT if has_sent_objects(note) else 0
 
-    def restores_result(self, job: JobId) -> bool:
-        """Tell whether the run that recorded a job's outcome has restored its objects."""
+    def adapt_result_note(self, job: JobId, note: str) -> str:
+        """Return a result's note without what the run that recorded the outcome has ignored."""
         record = self._run.journal.records.get(self._outcome_names.get(job, ""))
-        return record is None or record.format >= OBJECT_JOURNAL_FORMAT
+        if record is None or record.format >= VALUE_JOURNAL_FORMAT:
+            return note
+        note = without_zones(note)
+        return note if record.format >= OBJECT_JOURNAL_FORMAT else without_sent_objects(note)
 
     def ending(self, call: Call, job: JobId) -> JobOutcome | CoordError:
         """Return a job's recorded outcome for a call, or else a NotKept or UnknownJob error."""

@@ -88,9 +88,9 @@ from coord.workers.jobs.job import (
     OBJECT_JOURNAL_FORMAT,
     Attempt,
 )
-from coord.workers.jobs.lifecycle.durable import Mark, mark_of
+from coord.workers.jobs.lifecycle.durable import VALUE_JOURNAL_FORMAT, Mark, mark_of
 from coord.workers.jobs.states import State
-from coord.workers.values.plain import checkable
+from coord.workers.values.allowed_classes import checkable
 
 LINGER_MS = 1_000
 STORAGE_AGAIN_MS = 2_000
@@ -172,7 +172,7 @@ class Run:
         self.is_dry = is_dry
         self.journal = Journal()
         self.matcher = Matcher(self.journal)
-        self.values = Values(declared.codecs, link.job.name)
+        self.values = Values(declared.codecs, link.job.name, self.mark_level_9_value)
         self.rule = Rule(self.journal, self.matcher, self.values.changed_fields)
         self.hasher = Hasher()
         self.main = TaskCalls()
@@ -276,6 +276,10 @@ class Run:
     def mark_type_note_read(self) -> None:
         """Record in the journal's format that the function has read a value with a type note."""
         self.mark = replace(self.mark, format=max(self.mark.format, NOTED_JOURNAL_FORMAT))
+
+    def mark_level_9_value(self) -> None:
+        """Record in the journal's format that older workers would restore a value differently."""
+        self.mark = replace(self.mark, format=max(self.mark.format, VALUE_JOURNAL_FORMAT))
 
     def mark_objects_restored(self) -> None:
         """Record in the journal's format that the function has read a restored object."""

@@ -89,7 +89,7 @@ class Signals:
         values = self._run.values
         try:
             read = _read_signal(values, self._run.declared.codecs, head, kind)
-            value, shape = values.encode_as(read, kind)
+            value, shape = values.encode_as(read, kind, with_private=False)
         except BadValue:
             if head.signal.type_note:
                 warn_of_lost_types(_describe(head), "it cannot be recorded with its classes")

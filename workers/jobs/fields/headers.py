@@ -19,6 +19,7 @@ SCHEDULED_CALLER = "coord-scheduled-caller"  # the scheduled job that has enqueu
 RUN = "coord-run"  # a RunInfo as JSON, in every job of a run
 ROW_ID = "coord-row-id"  # the id by which a job was known before its transaction committed
 MODULE = "coord-module"  # of the called function, unless that also creates the application
+FORMER_CONSTANTS = "coord-former-constants"  # see `pipelines.items.encoded_constants`
 _TRACEPARENT = re.compile(r"[0-9a-f]{2}-([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}")
 _TAG = "@headers "
 

@@ -1,7 +1,7 @@
 """The stored form of a type note: the classes and unset fields that a value's plain form loses.
 
-A note is stored next to its value, and has the checksum of that value. `functions.note_writer`
-creates notes, and `functions.note_reader` applies them.
+A note is stored next to its value, and has the checksum of that value. `values.note_writer`
+creates notes, and `values.note_reader` applies them.
 """
 
 import base64
@@ -10,17 +10,18 @@ import hashlib
 import logging
 import zlib
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
+from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.fields.encoded import ENCODED, ENCRYPTED
+from coord.workers.jobs.fields.encoded import ENCODED, ENCRYPTED, is_encoded
 from coord.workers.jobs.fields.headers import HEADERS_BYTES_MAX, exchange_headers
+from coord.workers.jobs.fields.stored_fields import Since
 
 NOTE_HEADER = "coord-types."  # followed by the name of an argument
-NO_ROOM = "it is too close to the size limit"
 SETS = ("set", "frozenset")
 _HEADERS_RESERVE_BYTES = 2048  # for the headers that a run adds later
 _COMPRESS_ABOVE_BYTES = 200
@@ -59,6 +60,9 @@ class TypeNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True,
         is_implied: whether the annotation alone gives this class.
         value_hash: in the root, a hash of the plain form if the value skips some validation, as
             `sent` objects do. Unlike with the checksum, no edited value can keep this hash.
+        zone: the name of the time zone of a datetime.
+        key: for a field, its key or index in the plain form, unless that is its name; "" if it is
+            the whole plain form. Workers below format level 9 ignore `zone` and `key`.
     """
 
     name: str
@@ -67,6 +71,14 @@ class TypeNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True,
     sent: SentObject | None = None
     is_implied: bool = False
     value_hash: bytes = b""
+    zone: Annotated[str, Since(9, is_optional=True)] = ""
+    key: Annotated[str | int | None, Since(9, is_optional=True)] = None
+
+
+class OptionalNote(str):
+    """The note of a call that a durable function replays, which therefore must not be refused."""
+
+    __slots__ = ()
 
 
 class NotedValue(NamedTuple):
@@ -190,6 +202,37 @@ def without_sent_objects(note: str) -> str:
     return _pack_note(decoded[0], root) if root else ""
 
 
+def without_zones(note: str) -> str:
+    """Return a note as a worker below format level 9 reads it; the same note if it has no zones."""
+
+    def strip(node: Any) -> Any:
+        if node is None or not (node.parts or node.zone):
+            return node
+        if isinstance(node.parts, dict):
+            return replace(node, parts={name: strip(part) for name, part in node.parts.items()})
+        return replace(node, zone="", parts=node.parts and list(map(strip, node.parts)))
+
+    decoded = decode_note(note)
+    if decoded is None or (root := strip(decoded[1])) == decoded[1]:
+        return note
+    return _pack_note(decoded[0], root)
+
+
+def drop_note(subject: str, note: str, place: str) -> None:
+    """Warn that a value is stored without its note, for which `place` has no room.
+
+    Raises:
+        Misuse: an object within the value would then be validated a second time.
+    """
+    if (has_sent_objects(note) or is_encoded(note)) and not isinstance(note, OptionalNote):
+        raise error_from(
+            ErrorCode.VALUE_TOO_LARGE,
+            f"{subject} is too large for {place}, because the classes and attributes of its objects"
+            f" take another {len(note)} bytes; store the data elsewhere, and pass its location",
+        )
+    warn_of_lost_types(subject, f"it is too close to the size limit of {place}")
+
+
 def as_input_note(stored: str) -> str:
     """Return what may remain of a note that came as input, such as in an exported schedule."""
     if encoded := ENCODED.fullmatch(stored):  # only encryption shows that a program has written it
@@ -200,13 +243,11 @@ def as_input_note(stored: str) -> str:
 def as_input_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """Return headers whose notes have passed `as_input_note`.
 
-    Headers are also shown and exported in this form, because the state of a sent object has its
-    private attributes.
+    Headers are also shown and exported in this form, because the state of a sent object may have
+    secrets, such as the private attributes that 0.12.0 has stored.
     """
     notes = {name: as_input_note(note) for name, note in notes_in_headers(headers).items()}
-    return without_notes(headers) | {
-        NOTE_HEADER + name: note for name, note in notes.items() if note
-    }
+    return without_notes(headers) | note_headers(notes)
 
 
 def as_input_tags(stored_tags: tuple[str, ...]) -> tuple[str, ...]:
@@ -233,31 +274,32 @@ def _encode_canonically(plain: object) -> bytes:
     return b""  # storing the value fails too, and reports why
 
 
+def note_headers(notes: Mapping[str, str]) -> dict[str, str]:
+    """Return a header for each argument's note. Schedules and pipelines carry notes in this way."""
+    return {NOTE_HEADER + argument: str(note) for argument, note in notes.items() if note}
+
+
 def add_note_headers(
     function: str, headers: Mapping[str, str], notes: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return headers with one more for each argument's note; warn about notes that do not fit.
+    """Return the headers of a schedule's or a stage's job, with the `note_headers` that fit.
 
-    Schedules and pipelines carry their notes in this way.
+    Raises:
+        Misuse: see `drop_note`.
     """
     extended = dict(headers)
-    free_bytes = HEADERS_BYTES_MAX - _HEADERS_RESERVE_BYTES
     for argument, note in notes.items():
-        name = NOTE_HEADER + argument
-        extended[name] = note
-        if _count_bytes(extended) > free_bytes:
-            extended[name] = without_sent_objects(note)
-            if not extended[name] or _count_bytes(extended) > free_bytes:
-                del extended[name]
-            warn_of_lost_types(
-                f"job {function}: argument {argument!r}",
-                "it has too many different objects for a schedule or a pipeline",
-            )
+        extended[NOTE_HEADER + argument] = str(note)
+        if not fit_into_job(extended):
+            drop_note(f"job {function}: argument {argument!r}", note, "a schedule or a pipeline")
+            del extended[NOTE_HEADER + argument]
     return extended
 
 
-def _count_bytes(headers: Mapping[str, str]) -> int:
-    return sum(len(text.encode()) for pair in headers.items() for text in pair)
+def fit_into_job(headers: Mapping[str, str]) -> bool:
+    """Tell whether headers leave room for those that a run adds."""
+    size_bytes = sum(len(text.encode()) for pair in headers.items() for text in pair)
+    return size_bytes <= HEADERS_BYTES_MAX - _HEADERS_RESERVE_BYTES
 
 
 def notes_in_headers(headers: Mapping[str, str]) -> dict[str, str]:

@@ -19,7 +19,6 @@ from coord.workers.jobs.fields.names import FLOW_GROUPS, check_name
 from coord.workers.jobs.job import (
     FLOW,
     FLOW_FORMAT,
-    OBJECT_JOURNAL_FORMAT,
     Job,
     JobId,
     JobOutcome,
@@ -47,6 +46,9 @@ STARTS_AGAIN = (
     f"starts from the beginning and repeats all its steps, such as a payment, {WITH_NEW_KEYS}"
 )
 DEAD_OUTCOME = encode_outcome(JobOutcome(State.DEAD, "")).partition(b",")[0]  # encoded prefix
+# The journal has a value that a worker below format level 9 would restore differently.
+VALUE_JOURNAL_FORMAT = 6
+NEWEST_JOURNAL_FORMAT = VALUE_JOURNAL_FORMAT
 ORIGINS_MAX = 8
 REDO_BYTES_MAX = 256 * 1024
 AWAITED_BYTES_MAX = 512 * 1024
@@ -88,7 +90,7 @@ def mark_of(job: Job, version: int = 1) -> Mark:
 
 
 def _journal_format_of(job: Job) -> int:
-    formats = range(OBJECT_JOURNAL_FORMAT, 1, -1)
+    formats = range(NEWEST_JOURNAL_FORMAT, 1, -1)
     return next((number for number in formats if f"{FLOW_FORMAT}{number}" in job.args), 1)
 
 

@@ -30,7 +30,7 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.calls.isolation import shared_name
 from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
 from coord.workers.jobs.errors import KeyClash, SignalRefused, UnknownJob
-from coord.workers.jobs.fields.type_notes import NO_ROOM, NotedValue, warn_of_lost_types
+from coord.workers.jobs.fields.type_notes import NotedValue, drop_note
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job, encode_job, rank
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.lifecycle.durable import (
@@ -95,12 +95,12 @@ async def encode_signal(name: str, value: object, seal: Seal | None, by: str) ->
         packed = msgspec.msgpack.encode(msgspec.to_builtins(value, builtin_types=(bytes,)))
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise Misuse(f"signal {name} cannot be stored: {error}") from None
-    packed_note = msgspec.msgpack.encode(note) if note else b""
+    packed_note = msgspec.msgpack.encode(str(note)) if note else b""
     if seal is not None:
         packed = await seal(packed)
         packed_note = packed_note and await seal(packed_note)
     if packed_note and len(packed) + len(packed_note) > SIGNAL_BYTES_MAX:
-        warn_of_lost_types(f"the signal {name!r}", NO_ROOM)
+        drop_note(f"the signal {name!r}", note, "a signal")
         packed_note = b""
     return SentSignal(packed, by, type_note=packed_note)
 

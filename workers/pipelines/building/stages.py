@@ -7,7 +7,7 @@ Stage("merge", collect=Collect(("parse",), template(merge), "counts"))
 """
 
 import logging
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from functools import cache, partial
 from typing import Any
 
@@ -36,13 +36,13 @@ from coord.workers.jobs.calls.options import BUILD_UNIQUE, JobOptions, options_l
 from coord.workers.jobs.fields.partition_names import name_or_template, uses_any
 from coord.workers.jobs.fields.templates import fill_known_limits, templates_not_using
 from coord.workers.jobs.fields.type_notes import (
+    add_note_headers,
     notes_in_headers,
     notes_of,
     with_argument_notes,
     without_notes,
 )
 from coord.workers.pipelines.checks import check
-from coord.workers.pipelines.passed_types import with_notes
 from coord.workers.pipelines.spec import (
     CheckedCall,
     DeclaredCall,
@@ -202,8 +202,13 @@ def _encode_template(call: JobTemplate, stage: Stage, codecs: Codecs) -> JobTemp
         raise Misuse(f"{detail} that the pipeline adds")
     notes = notes_in_headers(call.headers)
     sealed_notes = {name: seal_note(codecs, call.name, name, notes[name]) for name in notes}
-    call = with_notes(call, sealed_notes)
+    call = _with_fitting_notes(call, sealed_notes)
     return replace(call, args=args, partition=partition).with_all_limits(limits)
+
+
+def _with_fitting_notes(call: JobTemplate, notes: Mapping[str, str]) -> JobTemplate:
+    headers = add_note_headers(call.name, call.headers, notes) if notes else None
+    return call if headers is None else call._with_headers(headers)
 
 
 def _apply_hooks(call: JobTemplate, stage: Stage, hooks: Sequence[Hooks]) -> JobTemplate:
@@ -249,5 +254,5 @@ def stage_call(
     call = replace(call, partition=name_or_template(name, options.partition, named))
     if options.retry_for_ms != (declared.retry_for_ms if declared else 0):
         call = replace(call, retry_for_ms=options.retry_for_ms)
-    call = with_notes(call, notes_of(args))
+    call = _with_fitting_notes(call, notes_of(args))
     return call.with_all_limits(fill_known_limits(name, call.all_limits, named))

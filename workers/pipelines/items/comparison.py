@@ -7,6 +7,8 @@
 | last succeeded with other arguments | runs as "changed", and can read that success |
 | may have had an effect that is not recorded | is "uncertain": it fails until a person retries it |
 
+Arguments are equal if they have the same `canonical_form`.
+
 An uncertain item cannot rely on its old idempotency key, because providers forget keys. If a person
 retries it with equal arguments, it still gets that key.
 """
@@ -22,18 +24,23 @@ from attrs import define, field, frozen
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.calls.result_references import is_reference
-from coord.workers.jobs.fields.encoded import MARK
+from coord.workers.jobs.fields.encoded import split_encoded
 from coord.workers.jobs.fields.stage_note import StageNote
 from coord.workers.jobs.fields.templates import filled
+from coord.workers.jobs.fields.type_notes import decode_note, notes_in_headers
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.item_records import (
     VALUE_BYTES_MAX,
     ItemRecord,
     decode_record,
-    decode_value,
     encode_record,
     encode_value,
     records_prefix,
+)
+from coord.workers.pipelines.items.canonical_form import canonical_form
+from coord.workers.pipelines.items.encoded_constants import (
+    digest_of_constants,
+    list_equal_constants,
 )
 from coord.workers.pipelines.other_runs import OtherRuns
 from coord.workers.pipelines.run import Run, StageHistory
@@ -183,16 +190,30 @@ class Comparison:
         return success.plain_args if success else None
 
     def _is_same_call(self, record: ItemRecord, call: JobTemplate) -> bool:
-        return self._get_comparable(record.plain_args) == self._get_comparable(call.args)
+        recorded_args = record.plain_args
+        before, encoded_before = split_encoded(recorded_args)
+        after, encoded_after = split_encoded(call.args)
+        if (encoded_before or encoded_after) and (
+            digest_of_constants(recorded_args) not in list_equal_constants(call)
+        ):
+            return False
+        names = after.keys() - {self.stage.id_arg}  # the pipeline's ID differs even for equal work
+        notes = notes_in_headers(call.headers)
+        return names == before.keys() - {self.stage.id_arg} and all(
+            _is_equal(
+                before[name], record.arg_notes.get(name, ""), after[name], notes.get(name, "")
+            )
+            for name in names
+        )
 
-    def _get_comparable(self, args: Mapping[str, object]) -> object:
-        """Drop the pipeline's ID and the marks of codecs, which differ even for equal work."""
-        comparable = {
-            name: value
-            for name, value in args.items()
-            if name != self.stage.id_arg and not name.startswith(MARK)
-        }
-        return decode_value(encode_value(comparable))  # tuples become lists, as in a record
+
+def _is_equal(before: object, note_before: str, after: object, note_after: str) -> bool:
+    """Compare two plain values. The same plain form is enough, because a note may be missing."""
+    if before == after or canonical_form(before) == canonical_form(after):
+        return True
+    roots = (decoded and decoded[1] for decoded in map(decode_note, (note_before, note_after)))
+    first, second = map(canonical_form, (before, after), roots, strict=True)
+    return first == second
 
 
 async def read_comparison(

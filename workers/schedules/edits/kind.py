@@ -15,6 +15,7 @@ from coord.workers.jobs.fields.encoded import SEAL, is_encoded, marks_of, split_
 from coord.workers.jobs.fields.type_notes import NOTE_HEADER, notes_in_headers
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
+from coord.workers.pipelines.items.encoded_constants import keep_constants, without_former_constants
 from coord.workers.pipelines.passed_types import with_notes
 from coord.workers.pipelines.spec import JobTemplate, map_calls
 from coord.workers.reconcile.kind import Definition, Kind
@@ -207,6 +208,9 @@ class ScheduleKind(Kind[Schedule]):
         self, name: str, old: Schedule | None, new: Schedule | None, by: str, why: str
     ) -> PendingTxn:
         """Validate a declared change and log its warnings; return its unsent transaction."""
+        if old is not None and new is not None and new.pipeline is not None:
+            pipeline = keep_constants(old.pipeline, new.pipeline, self.catalog.app_codecs)
+            new = replace(new, pipeline=pipeline)
         if new is not None:
             await self.context.check_storable(old, new, declared=self.stored_together)
             await check_own_input(self.context.job_space, old, new, self.catalog)
@@ -225,7 +229,7 @@ class ScheduleKind(Kind[Schedule]):
     def _comparable_call(self, call: JobTemplate) -> JobTemplate:
         """Return a pipeline's job in a form that compares by its decoded values."""
         headers = unseal_note_headers(self.catalog.codecs(call.name), call.name, call.headers)
-        call = with_notes(call, notes_in_headers(headers))
+        call = with_notes(without_former_constants(call), notes_in_headers(headers))
         return replace(call, args=self._comparable_args(call.name, call.args))
 
     def _comparable_headers(self, function: str, headers: Mapping[str, str]) -> dict[str, object]:

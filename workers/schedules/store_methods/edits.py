@@ -12,6 +12,7 @@ from coord.protocol.requests import RangeReply
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.activity import recorded
 from coord.workers.jobs.fields.names import check_name
+from coord.workers.pipelines.items.encoded_constants import keep_constants
 from coord.workers.schedules.argument_types import (
     list_type_warnings,
     with_given_types,
@@ -95,6 +96,9 @@ class ScheduleEdits(ScheduleReads):
         job = with_noted_objects(schedule.job, app_catalog)
         report_warnings(schedule.name, list_type_warnings(app_catalog), None)
         schedule = replace(schedule, job=job)
+        if old is not None and schedule.pipeline is not None:
+            pipeline = keep_constants(old.pipeline, schedule.pipeline, app_catalog.app_codecs)
+            schedule = replace(schedule, pipeline=pipeline)
         declared = (await self._catalog()).options(job.name) if job.retry_for_ms else None
         schedule = without_declared_retry(schedule, declared)
         await self._context.check_storable(old, schedule)
