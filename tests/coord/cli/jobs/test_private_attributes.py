@@ -8,7 +8,7 @@ from tests.workers.values.private_attributes import PASSWORD, has_password, sche
 pytestmark = pytest.mark.quick
 
 
-def test_commands_show_no_excluded_field(coord_command):
+def test_commands_show_no_computed_attribute(coord_command):
     app = App()
     with Kit(app, check_failures=False) as kit:
         coord_command.cluster = kit._world.cluster

@@ -10,7 +10,7 @@ from tests.workers.values.private_attributes import has_password, schedule_login
 pytestmark = pytest.mark.integration
 
 
-def test_the_api_shows_no_excluded_field(browser, endpoints):
+def test_the_api_shows_no_computed_attribute(browser, endpoints):
     with App(endpoints, space=browser.space) as app:
         schedule_logins(app)
         job_id = app.jobs.enqueue("default", app.schedules.find("job").schedule.job)
