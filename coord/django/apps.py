@@ -10,8 +10,14 @@ from django.apps import AppConfig
 from django.conf import settings
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
+from django.db.models.signals import pre_migrate
 
-from coord.django.databases import explain_missing_tables, is_migrating, prepare_sqlite
+from coord.django.databases import (
+    create_missing_table,
+    explain_missing_tables,
+    is_migrating,
+    prepare_sqlite,
+)
 from coord.errors import Misuse
 lazy from coord.django.backend import coord_backends
 
@@ -25,10 +31,12 @@ class CoordConfig(AppConfig):  # type: ignore[misc]
 
     def ready(self) -> None:
         """Prepare the databases, and add the checks of the backends to `manage.py check`."""
-        for backend in getattr(settings, "TASKS", {}).values():
-            if backend.get("BACKEND", "").startswith(self.name):
-                with suppress(ImproperlyConfigured):  # the backend's check reports it
-                    prepare_sqlite(backend.get("OPTIONS", {}))
+        tasks = getattr(settings, "TASKS", {}).values()
+        backends = [each for each in tasks if each.get("BACKEND", "").startswith(self.name)]
+        for backend in backends or [{}]:  # without a backend, a plain `App` uses the outbox
+            with suppress(ImproperlyConfigured):  # the backend's check reports it
+                prepare_sqlite(backend.get("OPTIONS", {}))
+        pre_migrate.connect(create_missing_table, sender=self)
         if find_spec("django.tasks"):
             import_module("django.tasks")  # Django registers those checks only during this import
         checks.register(check_deployment, deploy=True)

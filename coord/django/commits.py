@@ -1,7 +1,8 @@
-"""Enqueues a call from memory when a transaction commits."""
+"""Enqueues a call, or applies another operation, from memory when a transaction commits."""
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cache, partial
 from typing import Any
 
@@ -13,13 +14,18 @@ from coord.client.retrying import until_answered
 from coord.django.rollbacks import unless_undone
 from coord.errors import CoordError, Refused
 from coord.workers.app.app import App
+from coord.workers.app.job_lookup import resolve_id
 from coord.workers.functions.call import Call, Sending
 from coord.workers.functions.context import refuse_in_body
 from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.jobs.calls.checks import check_job
+from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import DAY_MS, JobId
+from coord.workers.jobs.operations.ids import is_row_id
+from coord.workers.outbox.applying import apply_operation
 from coord.workers.outbox.receipts import enqueue_rows, lookup_ms
-from coord.workers.outbox.rows import Row
+from coord.workers.outbox.rows import OperationRow, Row, is_applied
+lazy from coord.workers.app.operations import Operation, SignalJob
 
 _LATEST_US = 1 << 62  # what has just been committed gives way to no row of an outbox
 
@@ -93,3 +99,25 @@ def enqueue_at_commit(
     # The receipt makes it safe to repeat.
     work = partial(until_answered, enqueue, log_outage) if waits_for_cluster else enqueue
     on_commit(app, lambda: app.wait(work()), using)
+
+
+def apply_at_commit(app: App, operation: Operation, row_id: str, using: str) -> None:
+    """Apply an operation after the commit, waiting for the cluster if it has failed meanwhile.
+
+    A refusal is logged. Raising it would keep Django from running the remaining callbacks.
+    """
+    row = OperationRow(row_id, _LATEST_US, operation)
+
+    async def apply() -> None:
+        if isinstance(operation, SignalJob) and is_row_id(operation.job):
+            with suppress(UnknownJob):  # this only gives the relay time; the refusal follows
+                await resolve_id(app, operation.job, needs_job=True)
+        with accepted_work():
+            outcome = await apply_operation(await app.store(), row, DAY_MS)
+        if not is_applied(outcome):
+            log.error("after the commit, %s", outcome)
+
+    def log_outage(error: CoordError) -> None:
+        log.warning("%s is lost if this process ends during the outage: %s", operation.title, error)
+
+    on_commit(app, lambda: app.wait(until_answered(apply, log_outage)), using)

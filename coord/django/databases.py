@@ -5,10 +5,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import DEFAULT_DB_ALIAS, OperationalError, connections
+from django.db import DEFAULT_DB_ALIAS, OperationalError, connections, router
 
-from coord.workers.outbox.databases import DIALECTS
-from coord.workers.outbox.rows import TABLE
+from coord.workers.outbox.databases import DIALECTS, execute
+from coord.workers.outbox.rows import TABLE, Table
 
 MODES = ("outbox", "on_commit", "immediate")
 _NO_DATABASE = "django.db.backends.dummy"
@@ -51,11 +51,25 @@ def prepare_sqlite(options: Mapping[str, Any]) -> None:
     """Make transactions wait for the relay, unless the project has chosen a `transaction_mode`.
 
     By default, a transaction of SQLite that has read fails immediately if it meets another writer.
+    The relay cannot avoid that by waiting for readers. With WAL, it cannot even see them, and any
+    write after their first read fails them. The price is that transactions run one at a time.
     """
     for alias in databases_of(options) if mode_of(options) == "outbox" else ():
         connection = connections[alias]
         if connection.vendor == "sqlite" and not connection.is_in_memory_db():
             connection.settings_dict["OPTIONS"].setdefault("transaction_mode", "IMMEDIATE")
+
+
+def create_missing_table(using: str, plan: Sequence[tuple[Any, bool]] = (), **_: Any) -> None:
+    """Create the outbox before all migrations, because a data migration may enqueue."""
+    connection = connections[using]
+    is_forward = any(not is_backward for _, is_backward in plan)
+    is_needed = (
+        is_forward and connection.vendor in DIALECTS and router.allow_migrate(using, "coord")
+    )
+    if is_needed and TABLE not in connection.introspection.table_names(include_views=True):
+        for statement in Table().create(connection.vendor):
+            execute(connection, statement)
 
 
 def explain_missing_tables(aliases: Sequence[str]) -> list[str]:

@@ -1,36 +1,50 @@
-"""Enqueues the rows of the outbox right after their commit, so that they need not wait for a relay.
+"""Applies the rows of the outbox right after their commit, so that they need not wait for a relay.
 
 Django also calls back after a commit that does not contain a row: if `savepoint_rollback` has
 undone it, or if PostgreSQL has rolled back instead, because a statement had failed. So the rows are
 read back first. Those of one commit are read and enqueued together.
 
 A request leaves its rows to the relay if the cluster does not respond within 0.25 s, or if a task
-has a unique key or an order key. During an outage, only the first request in each process waits for
-the cluster.
+has a unique key or an order key. The later rows of its transaction then follow through the relay.
+During an outage, only the first request in each process waits for the cluster.
 """
 
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Sequence
 from functools import cache
+from itertools import groupby, takewhile
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from attrs import frozen
 from django.db import connections, transaction
 
 from coord.django.commits import on_commit, open_transaction
 from coord.errors import CoordError, ErrorCode
 from coord.workers.app.app import App
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.store import JobStore
+from coord.workers.outbox.applying import applied_rows, apply_operation
 from coord.workers.outbox.databases import execute
 from coord.workers.outbox.outbox import enqueue_ahead
-from coord.workers.outbox.rows import BATCH_ROWS, READ_COMMITTED, Row, Table, decode_selected_rows
+from coord.workers.outbox.rows import (
+    BATCH_ROWS,
+    READ_COMMITTED,
+    AnyRow,
+    OperationRow,
+    Outcome,
+    Row,
+    Table,
+    decode_selected_rows,
+    is_applied,
+    short_hash,
+)
 
 SHORTCUT_S = 0.25  # the longest that a request waits for the cluster
 PAUSE_S = 10.0  # after a failure, all rows are left to the relay for so long
 
-Rows = Mapping[str, Row | None]
 log = logging.getLogger("coord.django")
 
 
@@ -59,7 +73,7 @@ def take_shortcut(
     def committed() -> None:
         if row_id in (job_ids := batch.send()) and then is not None:
             then(job_ids[row_id])
-        if is_ordered and (kit := app._kit_outboxes) is not None:
+        if not job_ids.get(row_id) and (kit := app._kit_outboxes) is not None:
             kit.wake()
 
     if not app._is_borrowed:
@@ -68,6 +82,26 @@ def take_shortcut(
         on_commit(app, committed, using, robust=True)
     else:  # the transaction of a test does not count
         committed()
+
+
+def end_batch(using: str) -> None:
+    """Keep later rows from being applied before a callback that is added now."""
+    _batches.pop(connections[using], None)
+
+
+@frozen
+class _Committed:
+    """What a commit contains.
+
+    Attributes:
+        rows: the rows to apply, in order.
+        missing_ids: rows that were rolled back, or that a relay has already deleted.
+        earlier_ids: other rows that must have been applied before any operation is.
+    """
+
+    rows: Sequence[AnyRow]
+    missing_ids: Sequence[str]
+    earlier_ids: Sequence[str]
 
 
 class _Batch:
@@ -88,27 +122,74 @@ class _Batch:
     def send(self) -> dict[str, JobId | None]:
         """Return the rows that are known to be committed, with their jobs; do the work once."""
         if self._committed is None:
-            app = self._app
             self._committed = {}
-            stored = _read(self._using, list(self.ids))
+            stored = decode_selected_rows(
+                _select(self._using, Table().read(len(self.ids)), self.ids)
+            )
             self._committed = dict.fromkeys(stored)
-            left = {row for row, is_ordered in self.ids.items() if is_ordered and row in stored}
-            rows = {row: stored.get(row) for row in self.ids if row not in left}
-            if rows and app._is_borrowed:  # a test must not depend on real time
-                self._committed |= app.wait(_Breaker().attempt(app, rows))
-            elif rows:
-                self._committed |= app.wait(_breakers.setdefault(app, _Breaker()).send(app, rows))
+            outcomes = self._apply(stored)
+            self._committed |= {row: job for row, job in outcomes.items() if isinstance(job, JobId)}
         return self._committed
 
+    def _apply(self, stored: dict[str, AnyRow]) -> dict[str, Outcome]:
+        """Apply the committed rows up to the first that is left to the relay."""
+        app = self._app
+        connection = connections[self._using]
+        left = _left_to_relay.get(connection, (None, None))
+        in_order = [stored[row_id] for row_id in self.ids if row_id in stored]
+        rows = list(
+            takewhile(lambda row: not self.ids[row.id] and (app, row.transaction) != left, in_order)
+        )
+        missing_ids = [row_id for row_id in self.ids if row_id not in stored]
+        outcomes: dict[str, Outcome] = {}
+        if rows or missing_ids:
+            committed = _Committed(rows, missing_ids, self._find_earlier_rows(rows))
+            if app._is_borrowed:  # a test must not depend on real time
+                outcomes = app.wait(_Breaker().attempt(app, committed))
+            else:
+                outcomes = app.wait(_breakers.setdefault(app, _Breaker()).send(app, committed))
+        if any(row.id not in outcomes for row in in_order):
+            _left_to_relay[connection] = app, in_order[-1].transaction
+        return outcomes
 
-def _read(using: str, ids: list[str]) -> dict[str, Row]:
+    def _find_earlier_rows(self, rows: Sequence[AnyRow]) -> list[str]:
+        """Return the other rows that the operations among these rows must not overtake."""
+        if not (operations := [row for row in rows if isinstance(row, OperationRow)]):
+            return []
+        keys = sorted({*row.keys for row in operations})
+        last = operations[-1]
+        values = [last.time_us, short_hash(self._app.places.space), *self.ids, last.transaction]
+        query = Table().related(len(self.ids), len(keys))
+        return [row_id for (row_id,) in _select(self._using, query, [*values, *keys])]
+
+
+async def _apply(store: JobStore, committed: _Committed) -> dict[str, Outcome]:
+    """Apply rows in order, and stop before any would overtake a row that is still waiting."""
+    outcomes: dict[str, Outcome] = {}
+    if committed.missing_ids:
+        outcomes |= await enqueue_ahead(store, dict.fromkeys(committed.missing_ids))
+    earlier_ids = committed.earlier_ids
+    is_behind = len(earlier_ids) == BATCH_ROWS or (
+        earlier_ids and len(await applied_rows(store, earlier_ids)) < len(earlier_ids)
+    )
+    for _, neighbours in groupby(committed.rows, lambda row: isinstance(row, Row) or row.id):
+        rows = list(neighbours)
+        if not isinstance(rows[0], OperationRow):
+            outcomes |= await enqueue_ahead(store, {r.id: r for r in rows if isinstance(r, Row)})
+        elif not is_behind:
+            outcomes[rows[0].id] = await apply_operation(store, rows[0])
+        if not all(is_applied(outcomes.get(row.id)) for row in rows):
+            break
+    return outcomes
+
+
+def _select(using: str, statement: str, values: Iterable[object]) -> list[Sequence[Any]]:
     connection = connections[using]
-    statement = Table().read(len(ids))
     if connection.in_atomic_block or not _is_serializable(using):
-        return decode_selected_rows(execute(connection, statement, ids))
+        return execute(connection, statement, list(values))
     with transaction.atomic(using):
         execute(connection, READ_COMMITTED)
-        return decode_selected_rows(execute(connection, statement, ids))
+        return execute(connection, statement, list(values))
 
 
 @cache
@@ -125,9 +206,9 @@ class _Breaker:
 
     def __init__(self) -> None:
         self._open_until_s = 0.0
-        self._tasks: set[asyncio.Task[dict[str, JobId]]] = set()
+        self._tasks: set[asyncio.Task[dict[str, Outcome]]] = set()
 
-    async def send(self, app: App, rows: Rows) -> dict[str, JobId]:
+    async def send(self, app: App, rows: _Committed) -> dict[str, Outcome]:
         now_s = time.monotonic()
         if now_s < self._open_until_s:
             return {}
@@ -141,27 +222,29 @@ class _Breaker:
         self._open_until_s = now_s + PAUSE_S
         return {}
 
-    async def attempt(self, app: App, rows: Rows) -> dict[str, JobId]:
+    async def attempt(self, app: App, rows: _Committed) -> dict[str, Outcome]:
         try:
-            outcomes = await enqueue_ahead(await app.store(), rows)
+            outcomes = await _apply(await app.store(), rows)
         except CoordError as error:
             # A short program often ends, and closes its client, while this is under way.
             level = logging.INFO if error.code is ErrorCode.STOPPING else logging.WARNING
             log.log(
                 level,
                 "%d rows were not enqueued on commit, and are left to the relay: %s",
-                len(rows),
+                len(rows.rows),
                 error,
             )
             self._open_until_s = time.monotonic() + PAUSE_S
             return {}
         self._open_until_s = 0.0
-        for why in {outcome for outcome in outcomes.values() if not isinstance(outcome, JobId)}:
+        for why in {outcome for outcome in outcomes.values() if not is_applied(outcome)}:
             log.warning(
                 "rows were not enqueued on commit, and are left to the relay: %s", why
             )  # refused, as by a quota
-        return {row: job_id for row, job_id in outcomes.items() if isinstance(job_id, JobId)}
+        return {row: outcome for row, outcome in outcomes.items() if is_applied(outcome)}
 
 
 _batches: WeakKeyDictionary[Any, _Batch] = WeakKeyDictionary()
+_left_to_relay: WeakKeyDictionary[Any, tuple[App, str]] = WeakKeyDictionary()
+"""For each connection, the last transaction that had a row which only the relay could apply."""
 _breakers: WeakKeyDictionary[App, _Breaker] = WeakKeyDictionary()

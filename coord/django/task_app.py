@@ -10,7 +10,7 @@ from typing import Any
 import attrs
 from msgspec.structs import replace
 
-from coord.django.deferred_jobs import choose_database, defer
+from coord.django.deferred_jobs import choose_database, defer, defer_to_commit
 from coord.django.framework import frameworks
 from coord.django.options import job_name_of, needs_packing
 from coord.django.schedules import declared_schedules, periodic_of
@@ -30,6 +30,7 @@ from coord.django.worker_checks import (
 )
 from coord.errors import Misuse, Refused
 from coord.workers.app.app import App
+from coord.workers.app.django_setup import BuildOperation
 from coord.workers.declarations.releases import digest_of
 from coord.workers.declarations.store import ManifestStore
 from coord.workers.errors import BadArguments
@@ -197,6 +198,10 @@ class TaskApp(App):
             return []
         return await call_on_sync_thread(self._enqueue_with_transaction, calls)
 
+    def _defer(self, build: BuildOperation) -> str:
+        using = choose_database(self._mode, self._databases, ())
+        return "" if using is None else defer_to_commit(self, build, self._mode, using)
+
     def _prepare_for_worker(self) -> None:
         if not os.environ.pop(CHECKED, ""):
             run_system_checks()
@@ -208,20 +213,18 @@ class TaskApp(App):
     def _check_always_imported(self) -> None:
         """Check nothing, because every worker discovers the same modules."""
 
-    async def _definition(
+    def _build_schedule(
         self,
-        manifests: ManifestStore,
         name: str,
         when: When,
         call: Call[Any] | Pipeline,
         zone: str,
-        /,
-        **settings: Any,
-    ) -> Definition[Schedule]:
+        settings: Mapping[str, Any],
+    ) -> tuple[Schedule, dict[str, Any]]:
         """Store a task's arguments by name, for people to edit."""
         if isinstance(call, Call) and call.name in self._tasks:
             call = attrs.evolve(call, args=by_name(call.args))
-        return await super()._definition(manifests, name, when, call, zone, **settings)
+        return super()._build_schedule(name, when, call, zone, settings)
 
     @property
     def _release(self) -> tuple[str, str]:

@@ -69,8 +69,8 @@ def enqueue_in_transaction(
         call = task.call(*args, **kwargs)
         _warn_if_no_relay_is_known(app, task.name, using)
         pending = Outbox(app).add(connections[using], call)
-        if not has_order(call.options):
-            take_shortcut(app, pending.id, using)
+        if connections[using].in_atomic_block or not has_order(call.options):
+            take_shortcut(app, pending.id, using, is_ordered=has_order(call.options))
         return pending
     if isinstance(backend := task.get_backend(), Backend):
         return backend.add_to_outbox(task, args, kwargs, using)[0]

@@ -118,19 +118,20 @@ def test_rows_of_one_key_take_effect_in_the_order_of_their_commits(shop):
 
 
 @pytest.mark.parametrize("shop", ["postgresql", "mysql"], indirect=True)
-def test_a_relay_does_not_overtake_another_that_has_an_earlier_row_of_the_key(shop):
+def test_a_relay_does_not_overtake_another_that_has_an_earlier_related_row(shop):
     own = shop.ship.options(unique=Unique(key="k", policy="replace"))
-    with closing(shop.relay._connect()) as other:
-        rows = [
-            shop.outbox.add(other, each) for each in (own.call(1), own.call(2), shop.ship.call(3))
-        ]
+    with closing(shop.relay._connect()) as other, closing(shop.relay._connect()) as unrelated:
+        rows = [shop.outbox.add(other, each) for each in (own.call(1), shop.ship.call(4))]
         other.commit()
+        for call in shop.ship.call(3), own.call(2):
+            shop.outbox.add(unrelated, call)
+        unrelated.commit()
         execute(
             other, f"SELECT 1 FROM {shop.outbox.table.name} WHERE id = ? FOR UPDATE", [rows[0].id]
         )
         assert (shop.relay.run_once(), shop.orders()) == (1, [3])
         other.rollback()
-    assert (shop.relay.run_once(), shop.orders()) == (2, [3, 2])
+    assert (shop.relay.run_once(), shop.orders()) == (3, [3, 4, 2])
 
 
 @pytest.mark.parametrize("shop", ["sqlite", "postgresql"], indirect=True)
@@ -147,6 +148,21 @@ def test_an_async_application_needs_no_second_driver(shop):
 
     asyncio.run(write())
     assert shop.orders() == [0, 1]
+
+
+@pytest.mark.parametrize("shop", ["sqlite", "postgresql"], indirect=True)
+def test_a_schedule_follows_the_transaction_of_an_async_session(shop):
+    async def write():
+        engine = create_async_engine(shop.by("aiosqlite" if "sqlite" in shop.url else "asyncpg"))
+        async with shop.app, AsyncSession(engine) as session:
+            for name, end in ("undone", session.rollback), ("kept", session.commit):
+                await shop.outbox.schedule_async(session, name, "0 3 * * *", shop.ship.call(1))
+                await end()
+        await engine.dispose()
+
+    asyncio.run(write())
+    assert shop.relay.run_once() == 1
+    assert [each.schedule.name for each in shop.app.schedules.list()] == ["kept"]
 
 
 @pytest.mark.parametrize("shop", ["sqlite", "postgresql"], indirect=True)

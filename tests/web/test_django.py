@@ -23,6 +23,45 @@ def test_a_task_is_a_job_like_any_other(manage, tmp_path):
     assert "Ran 43 tests" in (tmp_path / "log").read_text()
 
 
+def test_starts_and_signals_follow_transactions(manage, tmp_path):
+    manage("test", "shop.operation_cases")
+    assert "Ran 18 tests" in (tmp_path / "log").read_text()
+
+
+def test_a_data_migration_can_enqueue_and_an_earlier_enqueue_names_the_remedy(start, tmp_path):
+    (tmp_path / "accounts/migrations").mkdir(parents=True)
+    (tmp_path / "accounts/migrations/__init__.py").touch()
+    (tmp_path / "accounts/migrations/0001_initial.py").write_text(
+        "from django.db import migrations\nfrom __main__ import index\n"
+        "class Migration(migrations.Migration):\n"
+        "    operations = [migrations.RunPython(lambda *_: index.enqueue())]\n"
+    )
+    script = f"""
+        import django, pytest
+        from django.conf import settings
+        from django.core.management import call_command
+        from coord import Misuse
+        options = dict(space="{tmp_path.name}/")
+        settings.configure(
+            INSTALLED_APPS=["coord.django", "accounts"],
+            DATABASES=dict(default=dict(ENGINE="django.db.backends.sqlite3", NAME="db")),
+            TASKS=dict(default=dict(BACKEND="coord.django.Backend", OPTIONS=options)),
+        )
+        django.setup()
+        from coord.django.framework import MAIN
+        from coord.django.models import OutboxRow
+
+        @MAIN.base.task
+        def index(): ...
+
+        with pytest.raises(Misuse, match="run `python manage.py migrate`"):
+            index.enqueue()
+        call_command("migrate", skip_checks=True)
+        assert OutboxRow.objects.count() == 1
+    """
+    assert start("-c", textwrap.dedent(script)).wait() == 0, (tmp_path / "log").read_text()
+
+
 def test_a_plain_app_follows_transactions_without_any_setting_for_coord(start, tmp_path):
     script = """
         import django

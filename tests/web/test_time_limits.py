@@ -142,7 +142,7 @@ def test_a_silent_cluster_holds_up_neither_sqlite_nor_a_stop(shop, monkeypatch, 
         is_asked.set()
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(relay_module, "enqueue_rows", silent)
+    monkeypatch.setattr(relay_module, "apply_rows", silent)
     shop.order(1)
     with closing(sqlite3.connect(tmp_path / "db", timeout=0, isolation_level=None)) as site:
         site.execute(shop.outbox.table.insert, ("to be set aside", 0, "nonsense"))

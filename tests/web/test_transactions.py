@@ -3,6 +3,7 @@
 import json
 import os
 import uuid
+from collections import defaultdict
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -99,3 +100,23 @@ def test_the_jobs_equal_the_committed_rows_under_sqlalchemy(
     engine.dispose()
     assert jobs == orders
     assert 10 < len(orders) < tried - 10
+
+
+@SEEDS
+@pytest.mark.parametrize("kind", ["sqlite", "postgresql", "mysql"])
+def test_the_effects_equal_the_committed_calls_in_order(kind, seed, server, start, tmp_path):
+    url = "sqlite://" if kind == "sqlite" else server(kind).url
+    count = os.environ.get("TRANSACTIONS", "12")  # the history of a schedule must not be trimmed
+    process = start(str(HERE / "ordered_calls.py"), str(seed), count, url)
+    assert process.wait() == 0, (tmp_path / "log").read_text()
+    found = json.loads((tmp_path / "found.json").read_text())
+    assert sorted(found["effects"]) == sorted(number for _, number, *_ in found["calls"])
+    assert 10 < len(found["calls"]) < found["tried"]
+    assert any(tmp_path.glob("killed-*"))
+    ordered = defaultdict(list)
+    for alias, number, transaction, call in found["calls"]:
+        ordered[transaction].append(number)
+        if call not in ("job", "pipeline"):  # the others have a key for each database
+            ordered[alias, call].append(number)
+    for numbers in ordered.values():
+        assert [each for each in found["effects"] if each in numbers] == sorted(numbers)

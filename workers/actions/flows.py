@@ -14,7 +14,6 @@ from coord.workers.actions.jobs import (
     value_text,
 )
 from coord.workers.actions.plan import Change, Plan, read_conditions
-from coord.workers.actions.rehearsal import rehearse
 from coord.workers.flows.history import entry_of
 from coord.workers.flows.records import SUSPENDED, Kind, Record, short_name
 from coord.workers.flows.store import Choice, FlowStore, FlowView, is_like
@@ -24,6 +23,7 @@ from coord.workers.formatting.redaction import redacted
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
+from coord.workers.jobs.operations.rehearsal import rehearse
 from coord.workers.jobs.store import JobStore
 
 _DECISIONS = {

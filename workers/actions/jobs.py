@@ -9,7 +9,6 @@ from attrs import Factory, define, evolve, frozen
 
 from coord.errors import ErrorCode, Refused
 from coord.workers.actions.plan import Change, Plan
-from coord.workers.actions.rehearsal import rehearse
 from coord.workers.flows.records import Kind
 from coord.workers.flows.store import FlowStore, FlowView
 from coord.workers.formatting.redaction import redacted
@@ -24,6 +23,7 @@ from coord.workers.jobs.lifecycle.durable import STARTS_AGAIN
 from coord.workers.jobs.lifecycle.error_kinds import kind_of, last_failure
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.purge import end_each, find_readable
+from coord.workers.jobs.operations.rehearsal import rehearse
 from coord.workers.jobs.queries.error_groups import jobs_of
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.queries.status import JobStatus

@@ -6,6 +6,7 @@ The class:
   connections  one client for each event loop
   producer     enqueuing, handles and results
   job_lookup   finds the job for an ID, also while it waits in an outbox
+  operations   starts, signals and schedules as data, which can wait for a commit
   stores       `app.jobs`, `app.flows` and the other blocking stores
   schedules    `app.schedule`, which stores a schedule immediately
 

@@ -16,7 +16,7 @@ import json
 import os
 import runpy
 import sys
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -40,6 +40,9 @@ from coord.workers.functions.context import Context
 from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.functions.hooks import Hooks
 lazy from coord.django import other_apps
+lazy from coord.workers.app.operations import Operation
+
+type BuildOperation = Callable[[], Coroutine[Any, Any, Operation]]
 
 LAUNCH = "COORD_DJANGO_LAUNCH"
 """The variable in which a management command passes on its `sys.path`, and how to run manage.py."""
@@ -74,8 +77,14 @@ class TransactionSupport(Protocol):
     ) -> list[AsyncJobHandle[Any]]:
         """Like `enqueue_with_transaction`, on an event loop."""
 
+    def defer_operation(self, app: AppBase, build: BuildOperation) -> str:
+        """Attach an operation to the open transaction, and return its row's ID; "" without one."""
+
+    async def defer_operation_async(self, app: AppBase, build: BuildOperation) -> str:
+        """Like `defer_operation`, on an event loop."""
+
     def share_outboxes(self, app: AppBase) -> None:
-        """Declare the outboxes that an application shares with a backend."""
+        """Declare the outboxes that the workers of an application relay."""
 
 
 def find_transaction_support() -> TransactionSupport | None:

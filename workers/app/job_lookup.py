@@ -2,16 +2,21 @@
 
 import asyncio
 from contextlib import suppress
+from typing import Any
 
+from coord.aliases import Duration, to_seconds
 from coord.client.concurrency.tasks import unless
 from coord.errors import Unavailable
 from coord.workers.app.base import AppBase
+from coord.workers.functions.call import Call
 from coord.workers.functions.context import refuse_in_body
+from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.jobs.errors import NotRelayed, UnknownJob
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
 lazy from coord.workers.jobs.operations import ids
-
-ROW_WAIT_MS = 3_000  # a relay polls each second
+lazy from coord.workers.jobs.operations.ids import ROW_WAIT_MS
+lazy from coord.workers.jobs.store import JobStore
 
 
 async def resolve_id(app: AppBase, given: JobId | str, *, needs_job: bool) -> JobId:
@@ -31,6 +36,7 @@ async def resolve_id(app: AppBase, given: JobId | str, *, needs_job: bool) -> Jo
     if isinstance(given, JobId) or not ids.is_row_id(given):
         return ids.parse_job_id(given)
     refuse_in_body("the lookup of an outbox row")
+    refuse_uncommitted(given)
     job_space = (await app.store()).job_space
     if (kit := app._kit_outboxes) is not None:
         await kit.take()
@@ -51,3 +57,41 @@ async def resolve_id(app: AppBase, given: JobId | str, *, needs_job: bool) -> Jo
     # A relay may have moved the row since the last lookup. It stores the receipt before it deletes
     # the row, so a second lookup finds the job.
     return await ids.resolved(job_space, given)
+
+
+class RowHandle[R](AsyncJobHandle[R]):
+    """The handle of a job that may not exist yet. Its `id` is a row's until the job is found."""
+
+    def __init__(self, app: AppBase, call: Call[R], row_id: Any) -> None:
+        is_kept = call.options.result_ttl_ms != 0 or call.options.unique is not None
+        super().__init__(app.store, row_id, call.returns, is_kept=is_kept, codecs=app.codecs)
+        self._app = app
+
+    def adopt(self, job_id: JobId | None) -> None:
+        """Use the ID of the job, if it exists."""
+        self.id = job_id or self.id
+
+    async def wait(self, timeout: Duration | None = None) -> JobOutcome:
+        """Wait for the relay, and then for the job; see `AsyncJobHandle.wait`."""
+        timeout_s = to_seconds("timeout", timeout)
+        refuse_uncommitted(self.id, is_wait=True)
+        limit = asyncio.timeout(timeout_s)
+        try:
+            async with limit:
+                while not _has_job(self):
+                    with suppress(NotRelayed):  # each try waits for some seconds
+                        await self._get_store()
+        except TimeoutError:
+            raise TimeoutError(f"job {self.id} still waits in the outbox for a relay") from None
+        deadline_s = limit.when()
+        now_s = asyncio.get_running_loop().time()
+        return await super().wait(None if deadline_s is None else max(deadline_s - now_s, 0))
+
+    async def _get_store(self) -> JobStore:
+        if not _has_job(self):
+            self.id = await resolve_id(self._app, self.id, needs_job=True)
+        return await super()._get_store()
+
+
+def _has_job(handle: Any) -> bool:
+    return isinstance(handle.id, JobId)

@@ -27,8 +27,8 @@ from coord.aliases import Duration, to_seconds
 from coord.client.concurrency.event_loop import refuse_to_stop_loop
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers.app.base import AppBase
-from coord.workers.app.django_setup import find_transaction_support
-from coord.workers.app.job_lookup import resolve_id
+from coord.workers.app.django_setup import BuildOperation, find_transaction_support
+from coord.workers.app.job_lookup import RowHandle, resolve_id
 from coord.workers.codecs.chain import run_without_blocking
 from coord.workers.functions.call import (
     Call,
@@ -52,9 +52,10 @@ from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import NotRelayed
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE, SCHEDULED_CALLER
 from coord.workers.jobs.job import JobId
+lazy from coord.workers.app import operations
 lazy from coord.workers.flows.foreseen_waits import signal_names
 lazy from coord.workers.flows.plaintext import find_if_allowed
-lazy from coord.workers.jobs.operations.ids import resolved
+lazy from coord.workers.jobs.operations.ids import is_row_id, resolved
 lazy from coord.workers.jobs.operations.older_keys import with_held_legacy_keys
 lazy from coord.workers.jobs.store import JobStore
 lazy from coord.workers.worker_registry import WorkerEntry, read_live_workers
@@ -226,7 +227,11 @@ class Producer(AppBase):
                 outside a step.
         """
         self._check_signalled(call, name)
-        return await self._signal_or_start(call, name, value, by, idempotency_key)
+        request = call, name, value, by, idempotency_key
+        build = functools.partial(self._build_signal_or_start, *request)
+        if row_id := await self._defer_async(build):
+            return self._make_row_handle(call, row_id)
+        return await self._signal_or_start(*request)
 
     def _check_signalled(self, call: Call[Any], name: str) -> None:
         """Raise Misuse if a call cannot be signalled, and warn of an unknown name."""
@@ -258,6 +263,26 @@ class Producer(AppBase):
             sending.ids = [job_id]
         return self._make_handle(store, job_id, call)
 
+    async def _build_signal_or_start(
+        self, call: Call[Any], name: str, value: object, by: str, idempotency_key: str | None
+    ) -> operations.Operation:
+        with Sending([call]).within(self.hooks) as sent_calls:
+            (new_job,) = await self._new_jobs_async(sent_calls)
+        plain = plain_signal(name, value, self.codecs)
+        return await operations.signal_or_start(self, new_job, name, plain, by, idempotency_key)
+
+    async def _build_signal(
+        self, job_id: str, name: str, value: object, by: str, idempotency_key: str | None
+    ) -> operations.Operation:
+        plain = plain_signal(name, value, self.codecs)
+        return await operations.signal_job(self, job_id, name, plain, by, idempotency_key)
+
+    def _defer_signal(self, *signal: Any) -> bool:
+        return bool(self._defer(functools.partial(self._build_signal, *signal)))
+
+    async def _defer_signal_async(self, *signal: Any) -> bool:
+        return bool(await self._defer_async(functools.partial(self._build_signal, *signal)))
+
     def signal_or_start[R](
         self,
         call: Call[R],
@@ -278,8 +303,10 @@ class Producer(AppBase):
         """
         self._check_signalled(call, name)  # in this thread, so a warning names the caller
         self._warn_in_a_loop("signal_or_start")
-        sending = self._signal_or_start(call, name, value, by, idempotency_key)
-        return self._make_blocking_handle(self.wait(sending))
+        request = call, name, value, by, idempotency_key
+        if row_id := self._defer(functools.partial(self._build_signal_or_start, *request)):
+            return self._make_blocking_handle(self._make_row_handle(call, row_id))
+        return self._make_blocking_handle(self.wait(self._signal_or_start(*request)))
 
     async def results_async[R](
         self,
@@ -524,6 +551,20 @@ class Producer(AppBase):
         django = find_transaction_support()
         return await django.enqueue_with_transaction_async(self, calls) if django else []
 
+    def _defer(self, build: BuildOperation) -> str:
+        """Attach an operation to Django's open transaction; return its row's ID, or else ""."""
+        django = find_transaction_support()
+        return django.defer_operation(self, build) if django else ""
+
+    async def _defer_async(self, build: BuildOperation) -> str:
+        """Like `_defer`, on an event loop."""
+        django = find_transaction_support()
+        return await django.defer_operation_async(self, build) if django else ""
+
+    def _make_row_handle[R](self, call: Call[R], row_id: str) -> AsyncJobHandle[R]:
+        """Return the handle of a job that waits for a commit or a relay."""
+        return self._add_signal_check(RowHandle(self, call, row_id))
+
     async def _store_with_jobs(self, handles: Iterable[Any]) -> JobStore:
         """Return the job store, after giving each handle from a transaction the ID of its job."""
         for handle in handles:
@@ -553,13 +594,16 @@ class Producer(AppBase):
         )
 
     def _add_signal_check[R](self, handle: AsyncJobHandle[R]) -> AsyncJobHandle[R]:
-        """Let a handle check the names of its signals."""
+        """Let a handle check the names of its signals, and send them with the transaction."""
+        handle._deferral = self
         handle._find_signal_warning = self._find_signal_warning
         return handle
 
     async def _find_signal_warning(self, job_id: JobId | str, name: str) -> str:
         """Return a warning if this job will never wait for the signal `name`, or else ""."""
         job_space = (await self.store()).job_space
+        if is_row_id(job_id):  # its job may not exist yet
+            return ""
         status = await find_if_allowed(job_space, await resolved(job_space, job_id))
         if status is None or status.job is None or name in status.job.signals:
             return ""

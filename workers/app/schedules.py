@@ -199,6 +199,19 @@ class Schedules(Stores):
         **settings: Any,
     ) -> Definition[Schedule]:
         """Build the validated definition of a schedule, with hooks and codecs applied."""
+        why = why or settings.get("note", "")
+        schedule, stated = self._build_schedule(name, when, call, zone, settings)
+        return manifests.schedules.definition(schedule, stated, overwrite=overwrite, by=by, why=why)
+
+    def _build_schedule(
+        self,
+        name: str,
+        when: When,
+        call: Call[Any] | Pipeline,
+        zone: str,
+        settings: Mapping[str, Any],
+    ) -> tuple[Schedule, dict[str, Any]]:
+        """Return a schedule and its validated settings; this does not need the cluster."""
         rule = rule_of(when, zone)
         hooks = (*self.hooks, _Untraced()) if self.hooks else ()
         if isinstance(call, Pipeline):
@@ -209,10 +222,7 @@ class Schedules(Stores):
             )
             call = call.with_headers(with_key_headers({}, call))
             schedule = schedule_for(name, rule, call.new_job(0))
-        kind = manifests.schedules
-        why = why or settings.get("note", "")
-        schedule, stated = apply_declared_settings(schedule, settings, kind.catalog)
-        return kind.definition(schedule, stated, overwrite=overwrite, by=by, why=why)
+        return apply_declared_settings(schedule, settings, Catalog(cast("Application", self)))
 
     async def _apply(self, source: str, collected: Collected, **settings: Any) -> list[Change]:
         """Store the definitions that an `applying` block collected, and return the changes."""

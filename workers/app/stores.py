@@ -20,11 +20,12 @@ from coord.client.concurrency.event_loop import refuse_to_stop_loop
 from coord.errors import Misuse
 from coord.workers.app.base import AppBase
 from coord.workers.app.body_guard import changing_methods
-from coord.workers.functions.context import refuse_in_body
+from coord.workers.functions.context import body_here, refuse_in_body
 from coord.workers.functions.hooks import Hooks
 from coord.workers.pipelines.spec import Pipeline
 lazy from coord.recipes.blocking_proxy import BlockingProxy, face, wrap
 lazy from coord.workers import blocking
+lazy from coord.workers.app import operations
 lazy from coord.workers.flows.store import FlowStore
 lazy from coord.workers.gates.store import GateStore
 lazy from coord.workers.limits.quotas.store import QuotaStore
@@ -117,6 +118,36 @@ class Stores(AppBase):
         return proxy
 
 
+_OPERATIONS = {
+    "JobStore": {"signal": "signal_job", "signal_or_start": "signal_or_start"},
+    "PipelineStore": {"start": "start_pipeline", "signal": "signal_pipeline"},
+    "ScheduleStore": {"signal": "signal_schedule"},
+    "GateStore": {"signal": "signal_gate"},
+}
+"""The methods that follow Django's transactions, each with its function in `operations`."""
+
+
+def _follow_transaction(method: Callable[..., Any], builder: str) -> Callable[..., Any]:
+    """Return a proxy's method that waits for the commit if Django has an open transaction."""
+
+    @functools.wraps(method)
+    def change(self: BlockingProxy, /, *args: Any, **kwargs: Any) -> Any:
+        app = vars(self)["_app"]
+
+        def build() -> Any:
+            arguments = inspect.signature(method).bind(self, *args, **kwargs).arguments
+            del arguments["self"]
+            return getattr(operations, builder)(app, **arguments)
+
+        # `method` refuses a call in a durable function's body, and one that would leave a test kit.
+        leaves_kit = vars(self)["_cluster_of"] is not None and app._is_borrowed
+        if body_here.get() is None and not leaves_kit and (row_id := app._defer(build)):
+            return None if method.__name__ == "signal" else row_id
+        return method(self, *args, **kwargs)
+
+    return change
+
+
 def _find_signal_warning(app: Any, arguments: Mapping[str, Any]) -> str:
     """Return the warning for the arguments of `JobStore.signal` or `signal_or_start`, or ""."""
     if "new" in arguments:
@@ -178,6 +209,8 @@ def _define_guarded_proxy(store: type) -> type[BlockingProxy]:
         return super(proxy_class, self)._portal
 
     changes = {name: guard_change(name) for name in changing_methods(store)}
+    builders = {**_OPERATIONS.get(base.__name__, {}) for base in store.__mro__}
+    changes |= {name: _follow_transaction(changes[name], to) for name, to in builders.items()}
     if "signal_or_start" in changes:  # a store of jobs
         changes |= {name: check_signal(name) for name in ("signal", "signal_or_start")}
     waits = {name: guard_wait(name) for name in ("wait", "endings") if hasattr(base_proxy, name)}

@@ -6,6 +6,7 @@ too.
 """
 
 from collections.abc import Iterable, Iterator
+from typing import Annotated
 
 import msgspec
 
@@ -17,6 +18,7 @@ from coord.process.event_log import EventLog
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.doctor.backlog import PATIENCE_MS
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.store import JobStore
 
 REPORT_S = 10.0
@@ -34,6 +36,7 @@ class RelayReport(msgspec.Struct, frozen=True):
         set_aside: how many of them could not be enqueued.
         oldest_ms: the age of the oldest.
         failure: the class of the error that stops the relay; "" for none.
+        database: identifies a database of Django whose rows the relay takes without restrictions.
     """
 
     name: str
@@ -42,6 +45,7 @@ class RelayReport(msgspec.Struct, frozen=True):
     set_aside: int = 0
     oldest_ms: int = 0
     failure: str = ""
+    database: Annotated[str, Since(9, is_optional=True)] = ""
 
 
 async def write_report(store: JobStore, report: RelayReport, *, is_single: bool = False) -> None:

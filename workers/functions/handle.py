@@ -24,7 +24,7 @@ from collections.abc import (
 )
 from contextlib import aclosing, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 import msgspec
 from attrs import frozen
@@ -56,6 +56,7 @@ from coord.workers.jobs.fields.type_notes import (
     encode_note,
 )
 from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
 from coord.workers.jobs.states import State
 from coord.workers.values.allowed_classes import allowed_by
 from coord.workers.values.conversion import convert
@@ -80,11 +81,24 @@ Reach = Callable[[], Awaitable["JobStore"]]
 """Returns a job store, which it may have to connect first."""
 
 
+class SignalDeferral(Protocol):
+    """Attaches a signal to the caller's open database transaction; returns False without one."""
+
+    def _defer_signal(
+        self, job_id: str, name: str, value: object, by: str, idempotency_key: str | None
+    ) -> bool: ...
+
+    async def _defer_signal_async(
+        self, job_id: str, name: str, value: object, by: str, idempotency_key: str | None
+    ) -> bool: ...
+
+
 class AsyncJobHandle[R]:
     """An enqueued job, for asyncio. Await its `result`, `status`, `progress` or `cancel`."""
 
     _find_signal_warning: Callable[[JobId, str], Coroutine[Any, Any, str]] | None = None
     """Set by the application; returns why the name of a signal looks wrong, or ""."""
+    _deferral: SignalDeferral | None = None
 
     def __init__(
         self,
@@ -216,7 +230,9 @@ class AsyncJobHandle[R]:
             warning := await self._find_signal_warning(self.id, name)
         ):
             warnings.warn(warning, stacklevel=2)
-        await self._send_signal(name, value, by, idempotency_key)
+        signal = name, value, by, idempotency_key
+        if not (self._deferral and await self._deferral._defer_signal_async(self.id, *signal)):
+            await self._send_signal(*signal)
 
     async def _send_signal(
         self, name: str, value: object, by: str, idempotency_key: str | None
@@ -256,6 +272,7 @@ class AsyncJobHandle[R]:
             Refused: the job succeeded without setting such a value.
         """
         refuse_in_body("wait_for_state")
+        refuse_uncommitted(self.id, is_wait=True)
         store = await self._get_store()
         values = driven(store, follow_state(store, self.id, name))
         last_value_text = "not set"
@@ -292,6 +309,7 @@ class AsyncJobHandle[R]:
             Undecodable, StorageUnavailable: the codecs cannot read a value.
         """
         refuse_in_body("stream")
+        refuse_uncommitted(self.id, is_wait=True)
         store = await self._get_store()
         async with aclosing(driven(store, follow_stream(store, self.id, name, offset))) as batches:
             async for items in batches:
@@ -507,7 +525,10 @@ class JobHandle[R]:
         if check_name and (warning := self._wait(check_name(self.id, name))):
             # Warn in this thread, so that the warning shows the caller's line.
             warnings.warn(warning, stacklevel=2)
-        self._wait(self._handle._send_signal(name, value, by, idempotency_key))
+        signal = name, value, by, idempotency_key
+        deferral = self._handle._deferral
+        if not (deferral and deferral._defer_signal(self._handle.id, *signal)):
+            self._wait(self._handle._send_signal(*signal))
 
     def get_state(self, name: str, kind: Any = Any, *, default: object = None) -> Any:
         """Return what a durable function has published with `flow.set_state`, or else `default`.

@@ -36,6 +36,7 @@ from coord.workers.jobs.queries import listing, lookup, queues, waits
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
 from coord.workers.jobs.queries.waits import IndexedOutcome, SharedWaits, collect
 from coord.workers.jobs.states import State, parse_state
 lazy from coord.workers.recovery import retry
@@ -162,6 +163,7 @@ class JobStore:
             UnknownJob: the job does not exist, or its result has expired.
             NotKept: this job does not store its outcome, so you cannot wait for it.
         """
+        refuse_uncommitted(job_id, is_wait=True)
         outcome = await self._wait(await resolved(self.job_space, job_id))
         return await self.wait(outcome.moved_to) if outcome.moved_to else outcome
 
@@ -198,6 +200,8 @@ class JobStore:
         """
         timeout_s = to_seconds("timeout", timeout)
         checked_ids = [job_id if is_row_id(job_id) else parse_job_id(job_id) for job_id in job_ids]
+        for job_id in checked_ids:
+            refuse_uncommitted(job_id, is_wait=True)
         if all(isinstance(job_id, JobId) for job_id in checked_ids):
             return collect(self._waits, [*map(parse_job_id, checked_ids)], timeout_s)
         return self._resolve_and_collect(checked_ids, timeout_s)

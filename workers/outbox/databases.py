@@ -18,7 +18,7 @@ from coord.client.concurrency.portal import Portal
 from coord.errors import Misuse
 from coord.process.private_apis import foreign
 from coord.workers.outbox.database_urls import SQLITE_WAIT_S, parse_database_url
-from coord.workers.outbox.rows import Table
+from coord.workers.outbox.rows import Table, short_hash
 
 Connect = Callable[[], Any]
 DIALECTS = ("postgresql", "mysql", "sqlite")
@@ -213,6 +213,17 @@ async def database_of_async(connection: Any) -> Any:
     if library_of(connection) == "aiosqlite":
         return _make_sqlite_connector(await execute_async(connection, _SQLITE_FILE))
     return database_of(connection)
+
+
+def identify_database(connection: Any) -> str:
+    """Return an ID of a Django database that does not depend on how a program connects to it.
+
+    Names and addresses repeat among services, but the time of coord's first migration does not.
+    """
+    is_postgres = dialect_of(connection) == "postgresql"
+    time = "CAST(EXTRACT(EPOCH FROM applied) AS text)" if is_postgres else "CAST(applied AS CHAR)"
+    query = f"SELECT {time} FROM django_migrations WHERE app = 'coord' ORDER BY id LIMIT 1"
+    return "".join(short_hash(applied.encode()) for (applied,) in execute(connection, query))
 
 
 def _connect_with_libpq_options(options: dict[bytes, bytes | None]) -> Any:

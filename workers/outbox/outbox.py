@@ -1,4 +1,4 @@
-"""Adds jobs to the transaction of a database.
+"""Adds jobs and other operations to the transaction of a database.
 
 `Pending.enqueue` reads its row back. With SQLAlchemy, it uses a connection from the engine's pool.
 With Django, `psycopg` or a SQLite file, it opens a new connection with the same parameters. Without
@@ -8,13 +8,16 @@ the caller's session. In both cases, a committed row stays in the table for the 
 """
 
 import asyncio
+import re
 import time
 import uuid
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import closing, contextmanager
+from datetime import date
 from functools import partial
-from typing import Any
+from typing import Any, Unpack
+from zoneinfo import ZoneInfo
 
 from attrs import evolve, field, frozen
 lazy from sqlalchemy import event
@@ -22,16 +25,20 @@ lazy from sqlalchemy import event
 from coord.client.concurrency.tasks import unless
 from coord.errors import Misuse, Unavailable
 from coord.workers.app.app import App
+from coord.workers.app.schedules import call_or_pipeline_of
 from coord.workers.child_protocol import PlainOutbox
 from coord.workers.codecs.chain import run_without_blocking
 from coord.workers.functions.call import Call, Sending
 from coord.workers.functions.context import refuse_in_body
+from coord.workers.functions.function import JobType
 from coord.workers.functions.handle import AsyncJobHandle, JobHandle
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.calls.order import order_limit
+from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.ids import wait_for_row_job
 from coord.workers.jobs.store import JobStore
+from coord.workers.outbox.applying import check_operation
 from coord.workers.outbox.connection import TIMEOUT_S, TimedConnection
 from coord.workers.outbox.databases import (
     connector,
@@ -43,22 +50,32 @@ from coord.workers.outbox.databases import (
     execute_async,
     is_async,
     is_local_engine,
+    library_of,
     resolve_connection,
     resolve_connection_async,
 )
 from coord.workers.outbox.plain_databases import describe_database
 from coord.workers.outbox.receipts import enqueue_rows, receipts_of
-from coord.workers.outbox.restrictions import check_and_encode_row
+from coord.workers.outbox.restrictions import check_and_encode_row, operation_refusal
 from coord.workers.outbox.rows import (
     READ_COMMITTED,
     TABLE,
     Row,
     Table,
     decode_selected_rows,
+    encode_operation,
     keys_of,
     short_hash,
 )
+from coord.workers.outbox.transactions import Transaction, transaction_of
+from coord.workers.pipelines.spec import Pipeline
+from coord.workers.schedules.schedule import When
+from coord.workers.schedules.setting_types import ScheduleSettings
+lazy from coord.workers.app import operations
 
+DJANGO_REPORTS = f"{TABLE}@django:"
+"""How the `report_name` of Django's default outbox begins."""
+_NO_TABLE = re.compile("no such table|does not exist|doesn't exist")
 RELAY_WAIT_MS = 10_000  # for a row that cannot be read here; a relay polls each second
 
 
@@ -112,7 +129,7 @@ class Pending[R]:
                 if dialect_of(connection) != "sqlite":
                     await execute_async(connection, READ_COMMITTED)
                 selected_rows = await execute_async(connection, self._table.read(1), [self.id])
-        return await self._enqueue(decode_selected_rows(selected_rows).get(self.id))
+        return await self._enqueue(self._decode(selected_rows))
 
     def enqueue(self, database: Any = None, *, read_row: bool = True) -> JobHandle[R]:
         """Enqueue the job now if its row was committed, without waiting for the relay.
@@ -153,9 +170,11 @@ class Pending[R]:
             if dialect_of(connection) != "sqlite":
                 connection.commit()  # end any transaction that the connection's setup began
                 execute(connection, READ_COMMITTED)
-            return decode_selected_rows(execute(connection, self._table.read(1), [self.id])).get(
-                self.id
-            )
+            return self._decode(execute(connection, self._table.read(1), [self.id]))
+
+    def _decode(self, selected_rows: Sequence[Sequence[Any]]) -> Row | None:
+        row = decode_selected_rows(selected_rows).get(self.id)
+        return row if isinstance(row, Row) else None
 
     async def _enqueue_without_reading(self, *, assume_committed: bool) -> AsyncJobHandle[R]:
         """Enqueue the job if the caller guarantees the commit, or else wait for a relay."""
@@ -229,7 +248,13 @@ class Outbox:
 
     The methods accept a Django connection, a SQLAlchemy connection or session, or a connection from
     sqlite3, psycopg, PyMySQL or a similar driver. They never commit. Only `find` needs the cluster.
+
+    The calls of a transaction take effect once each, in their order, if it commits. All but `add`
+    first ask the cluster whether it would refuse them. They continue after 2 s without an answer.
     """
+
+    _is_declared = True
+    """False if the application does not rely on it until a relay has reported."""
 
     def __init__(self, app: App, table: str = TABLE, *, database: Any = None) -> None:
         """Create the outbox. This does not open a connection.
@@ -259,8 +284,12 @@ class Outbox:
         relayed_outboxes = self.app._outboxes
         if self in relayed_outboxes:
             relayed_outboxes.remove(self)
-        registered = ((outbox.table, outbox._database) for outbox in relayed_outboxes)
-        if database is not None and (self.table, database) not in registered:
+        is_same = [
+            (each.table, each._database) == (self.table, database) for each in relayed_outboxes
+        ]
+        if any(is_same):
+            relayed_outboxes[is_same.index(True)]._is_declared |= self._is_declared
+        elif database is not None:
             relayed_outboxes.append(self)
 
     @property
@@ -317,9 +346,13 @@ class Outbox:
         with Sending([call]).within(self.app.hooks) as calls:
             (new_job,) = self.app._new_jobs(calls)
             clock = self.table.clock(dialect_of(connection))
-            clock_rows = execute(connection, clock) if keys_of(new_job) else []
-            pending, values = self._build_row(new_job, call, clock_rows, row_id)
-            execute(connection, self.table.insert, values)
+            with self._explaining_missing_table(connection):
+                clock_rows = execute(connection, clock) if keys_of(new_job) else []
+            transaction = transaction_of(connection)
+            pending, text = self._build_row(new_job, call, clock_rows, row_id, transaction)
+            time_us = pending._time_us if keys_of(new_job) else 0
+            with self._explaining_missing_table(connection):
+                execute(connection, *self._insert(connection, pending.id, text, time_us))
         return self._finish_add(pending, original_connection, connection, database_of(connection))
 
     async def add_async[R](self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
@@ -344,16 +377,210 @@ class Outbox:
         with Sending([call]).within(self.app.hooks) as calls:
             (new_job,) = await self.app._new_jobs_async(calls)
             clock = self.table.clock(dialect_of(connection))
-            clock_rows = await execute_async(connection, clock) if keys_of(new_job) else []
+            with self._explaining_missing_table(connection):
+                clock_rows = await execute_async(connection, clock) if keys_of(new_job) else []
             # Checking its keys decodes the arguments. The test kit waits for no thread.
             codecs = self.app.codecs if keys_of(new_job) and not self.app._is_borrowed else None
-            pending, values = await run_without_blocking(
-                codecs, partial(self._build_row, new_job, call, clock_rows, row_id)
+            transaction = transaction_of(connection)
+            pending, text = await run_without_blocking(
+                codecs, partial(self._build_row, new_job, call, clock_rows, row_id, transaction)
             )
-            await execute_async(connection, self.table.insert, values)
+            time_us = pending._time_us if keys_of(new_job) else 0
+            with self._explaining_missing_table(connection):
+                await execute_async(
+                    connection, *self._insert(connection, pending.id, text, time_us)
+                )
         return self._finish_add(
             pending, original_connection, connection, await database_of_async(connection)
         )
+
+    def start(
+        self,
+        connection: Any,
+        pipeline: Pipeline,
+        once: str = "",
+        *,
+        due: date | None = None,
+        params: Mapping[str, object] | None = None,
+    ) -> str:
+        """Start a pipeline if the transaction commits; see `PipelineStore.start`.
+
+        Returns:
+            The row ID, which `app.pipelines` accepts in place of the pipeline's ID.
+
+        Raises:
+            Misuse, Refused: as for `PipelineStore.start`. Misuse is also raised if the outbox
+                is restricted. Nothing was written.
+            Exception: whatever a hook or the database raises.
+        """
+        building = operations.start_pipeline(self.app, pipeline, once, due, params)
+        return self._add_operation(connection, "start", building)
+
+    async def start_async(
+        self,
+        connection: Any,
+        pipeline: Pipeline,
+        once: str = "",
+        *,
+        due: date | None = None,
+        params: Mapping[str, object] | None = None,
+    ) -> str:
+        """Start a pipeline if the transaction commits; see `PipelineStore.start`.
+
+        Returns:
+            The row ID, which `app.pipelines` accepts in place of the pipeline's ID.
+
+        Raises:
+            Misuse, Refused: as for `PipelineStore.start`. Misuse is also raised if the outbox
+                is restricted. Nothing was written.
+            Exception: whatever a hook or the database raises.
+        """
+        building = operations.start_pipeline(self.app, pipeline, once, due, params)
+        return await self._add_operation_async(connection, "start_async", building)
+
+    def signal(
+        self,
+        connection: Any,
+        job: str | Call[Any],
+        name: str,
+        value: object = None,
+        *,
+        by: str = "",
+        idempotency_key: str | None = None,
+    ) -> str:
+        """Signal a durable function if the transaction commits; see `JobHandle.signal`.
+
+        `job` is the ID of a job or of its row. With a call, this works like `App.signal_or_start`.
+
+        Returns:
+            The row ID, by which you can look up the job that got the signal.
+
+        Raises:
+            Misuse, Refused: as for those methods. Misuse is also raised if the outbox
+                is restricted. Nothing was written.
+            Exception: whatever a hook or the database raises.
+        """
+        building = self._build_signal(job, name, value, by, idempotency_key)
+        return self._add_operation(connection, "signal", building)
+
+    async def signal_async(
+        self,
+        connection: Any,
+        job: str | Call[Any],
+        name: str,
+        value: object = None,
+        *,
+        by: str = "",
+        idempotency_key: str | None = None,
+    ) -> str:
+        """Signal a durable function if the transaction commits; see `JobHandle.signal`.
+
+        `job` is the ID of a job or of its row. With a call, this works like `App.signal_or_start`.
+
+        Returns:
+            The row ID, by which you can look up the job that got the signal.
+
+        Raises:
+            Misuse, Refused: as for those methods. Misuse is also raised if the outbox
+                is restricted. Nothing was written.
+            Exception: whatever a hook or the database raises.
+        """
+        building = self._build_signal(job, name, value, by, idempotency_key)
+        return await self._add_operation_async(connection, "signal_async", building)
+
+    def signal_pipeline(
+        self,
+        connection: Any,
+        pipeline: str,
+        name: str,
+        message: str = "",
+        by: str = "",
+        *,
+        if_retries: int | None = None,
+    ) -> None:
+        """Signal or approve a pipeline if the transaction commits; see `PipelineStore.signal`.
+
+        Raises:
+            Misuse, Refused: as for `PipelineStore.signal`. Misuse is also raised if the outbox
+                is restricted. Nothing was written.
+            Exception: whatever a hook or the database raises.
+        """
+        building = operations.signal_pipeline(
+            self.app, pipeline, name, message=message, by=by, if_retries=if_retries
+        )
+        self._add_operation(connection, "signal_pipeline", building)
+
+    async def signal_pipeline_async(
+        self,
+        connection: Any,
+        pipeline: str,
+        name: str,
+        message: str = "",
+        by: str = "",
+        *,
+        if_retries: int | None = None,
+    ) -> None:
+        """Signal or approve a pipeline if the transaction commits; see `PipelineStore.signal`.
+
+        Raises:
+            Misuse, Refused: as for `PipelineStore.signal`. Misuse is also raised if the outbox
+                is restricted. Nothing was written.
+            Exception: whatever a hook or the database raises.
+        """
+        building = operations.signal_pipeline(
+            self.app, pipeline, name, message=message, by=by, if_retries=if_retries
+        )
+        await self._add_operation_async(connection, "signal_pipeline_async", building)
+
+    def schedule(
+        self,
+        connection: Any,
+        name: str,
+        when: When | None,
+        call: Call[Any] | JobType[..., Any] | Pipeline | None = None,
+        *,
+        zone: str | ZoneInfo = "UTC",
+        by: str = "",
+        why: str = "",
+        **settings: Unpack[ScheduleSettings],
+    ) -> None:
+        """Create, change or remove a schedule if the transaction commits; see `App.schedule`.
+
+        With None for `when`, the schedule is removed if it exists, and `call` is not needed.
+        Otherwise it replaces manual edits. A manual pause is changed only if you pass `paused`.
+
+        Raises:
+            Misuse, Refused: as for `App.schedule`. Misuse is also raised if the outbox
+                is restricted. Nothing was written.
+            Exception: whatever a hook or the database raises.
+        """
+        building = self._build_schedule(name, when, call, str(zone), by, why, **settings)
+        self._add_operation(connection, "schedule", building)
+
+    async def schedule_async(
+        self,
+        connection: Any,
+        name: str,
+        when: When | None,
+        call: Call[Any] | JobType[..., Any] | Pipeline | None = None,
+        *,
+        zone: str | ZoneInfo = "UTC",
+        by: str = "",
+        why: str = "",
+        **settings: Unpack[ScheduleSettings],
+    ) -> None:
+        """Create, change or remove a schedule if the transaction commits; see `App.schedule`.
+
+        With None for `when`, the schedule is removed if it exists, and `call` is not needed.
+        Otherwise it replaces manual edits. A manual pause is changed only if you pass `paused`.
+
+        Raises:
+            Misuse, Refused: as for `App.schedule`. Misuse is also raised if the outbox
+                is restricted. Nothing was written.
+            Exception: whatever a hook or the database raises.
+        """
+        building = self._build_schedule(name, when, call, str(zone), by, why, **settings)
+        await self._add_operation_async(connection, "schedule_async", building)
 
     async def find_async(self, row: str) -> JobId | None:
         """Look up a job by its row ID (see `Pending`); None if it has not been enqueued yet."""
@@ -383,15 +610,22 @@ class Outbox:
         return evolve(pending, database=database)
 
     def _build_row[R](
-        self, new_job: NewJob, call: Call[R], clock_rows: Sequence[Sequence[int]], row_id: str
-    ) -> tuple[Pending[R], tuple[str, int, str]]:
-        """Validate a job, and return its `Pending` and the values for the INSERT statement.
+        self,
+        new_job: NewJob,
+        call: Call[R],
+        clock_rows: Sequence[Sequence[int]],
+        row_id: str,
+        transaction: Transaction,
+    ) -> tuple[Pending[R], str]:
+        """Validate a job, and return its `Pending` and the text of its row.
 
         `clock_rows` is the result of `Table.clock`. If it is empty, this machine's clock is used.
         """
         row = row_id or uuid.uuid4().hex
         time_us = clock_rows[0][0] if clock_rows else time.time_ns() // 1000
-        text = check_and_encode_row(self.app, row, new_job)
+        is_keyed = transaction.has_keys
+        text = check_and_encode_row(self.app, row, new_job, transaction.id, is_keyed=is_keyed)
+        transaction.has_keys |= bool(keys_of(new_job))
         pending: Pending[R] = Pending(
             id=row,
             app=self.app,
@@ -400,7 +634,101 @@ class Outbox:
             time_us=time_us,
             table=self.table,
         )
-        return pending, (row, time_us, text)
+        return pending, text
+
+    def _insert(
+        self, connection: Any, row_id: str, text: str, time_us: int = 0
+    ) -> tuple[str, Sequence[object]]:
+        """Return the statement and values that insert a row; by default, at the database's time."""
+        dialect = dialect_of(connection)
+        if time_us or dialect == "sqlite":
+            return self.table.insert, (row_id, time_us or time.time_ns() // 1000, text)
+        return self.table.insert_now(dialect), (row_id, text)
+
+    @contextmanager
+    def _explaining_missing_table(self, connection: Any) -> Iterator[None]:
+        """Turn the driver's error for a missing table into Misuse, which names the remedy."""
+        try:
+            yield
+        except Exception as error:  # each driver has errors of its own
+            message = str(error).partition("\n")[0]
+            if not (_NO_TABLE.search(message) and self.table.name.lower() in message.lower()):
+                raise
+            remedy = "call outbox.create_table(connection), or run `coord outbox create`"
+            if library_of(connection) == "django":
+                option = "" if connection.alias == "default" else f" --database {connection.alias}"
+                remedy = f"run `python manage.py migrate{option}`"
+            raise Misuse(f"the database has no table {self.table.name}; {remedy}") from error
+
+    def _add_operation(
+        self, connection: Any, method: str, building: Coroutine[Any, Any, operations.Operation]
+    ) -> str:
+        """Build, check and insert an operation; return the ID of its row."""
+        with closing(building):  # in case it is not run
+            refuse_in_body("this row of an outbox")
+            _check_connection_kind(connection, method)
+            operation = self.app.wait(self._check(building))
+        return self._write_operation(connection, operation)
+
+    def _write_operation(self, given: Any, operation: operations.Operation) -> str:
+        connection = resolve_connection(given, self.table.name)
+        row_id = uuid.uuid4().hex
+        with self._explaining_missing_table(connection):
+            if dialect_of(connection) == "sqlite":
+                execute(connection, self.table.clock("sqlite"))
+            text = self._encode_operation(connection, operation)
+            execute(connection, *self._insert(connection, row_id, text))
+        if (kit := self.app._kit_outboxes) is not None:
+            kit.note_row(self, given, connection, database_of(connection), row_id)
+        return row_id
+
+    async def _add_operation_async(
+        self, given: Any, method: str, building: Coroutine[Any, Any, operations.Operation]
+    ) -> str:
+        with closing(building):  # in case it is not run
+            refuse_in_body("this row of an outbox")
+            _check_connection_kind(given, method)
+            operation = await self._check(building)
+        connection = await resolve_connection_async(given, self.table.name)
+        row_id = uuid.uuid4().hex
+        with self._explaining_missing_table(connection):
+            if dialect_of(connection) == "sqlite":
+                await execute_async(connection, self.table.clock("sqlite"))
+            text = self._encode_operation(connection, operation)
+            await execute_async(connection, *self._insert(connection, row_id, text))
+        if (kit := self.app._kit_outboxes) is not None:
+            kit.note_row(self, given, connection, await database_of_async(connection), row_id)
+        return row_id
+
+    async def _check(
+        self, building: Coroutine[Any, Any, operations.Operation]
+    ) -> operations.Operation:
+        """Return a new operation, unless a relay or the cluster is known to refuse it."""
+        operation = await building
+        if reason := operation_refusal(self.app, uuid.uuid4().hex, operation):
+            raise Misuse(reason)
+        return await check_operation(self.app, operation)
+
+    def _encode_operation(self, connection: Any, operation: operations.Operation) -> str:
+        transaction = transaction_of(connection)
+        transaction.has_keys = True
+        return encode_operation(operation, self.app.places.space, transaction.id)
+
+    async def _build_signal(
+        self, job: Any, name: str, value: object, by: str, idempotency_key: str | None
+    ) -> operations.Operation:
+        if isinstance(job, Call):
+            self.app._check_signalled(job, name)
+            return await self.app._build_signal_or_start(job, name, value, by, idempotency_key)
+        return await self.app._build_signal(job, name, value, by, idempotency_key)
+
+    async def _build_schedule(
+        self, name: str, when: When | None, call: Any, zone: str, by: str, why: str, **settings: Any
+    ) -> operations.Operation:
+        if when is None:
+            return operations.SaveSchedule(name=check_name("schedule", name), by=by, why=why)
+        built = self.app._build_schedule(name, when, call_or_pipeline_of(call), zone, settings)
+        return operations.save_schedule(self.app, *built, by, why or settings.get("note", ""))
 
 
 def report_name(table: Table, database: Any) -> str:

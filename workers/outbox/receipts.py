@@ -29,7 +29,7 @@ from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.operations.ids import row_receipt
 from coord.workers.jobs.operations.receipts import Receipt, created_id, read_receipt_jobs
 from coord.workers.jobs.store import JobStore
-from coord.workers.outbox.rows import Row
+from coord.workers.outbox.rows import AnyRow, Applied, Row
 
 ROW_KEPT_MS_MAX = 90 * DAY_MS  # the longest time between enqueuing a row and deleting it
 _MARKERS_PER_PAGE = 64
@@ -137,7 +137,7 @@ async def _enqueue_batch(
     jobs |= {row_id: jobs[last_id] for row_id, last_id in replacement_ids.items()}
     # Superseded and deduplicated rows may not have a receipt yet.
     unique_jobs = {row.id: jobs[row.id] for row in rows if row.new.job.unique}
-    return jobs | await _write_missing_receipts(store, unique_jobs, lease)
+    return jobs | await write_missing_receipts(store, unique_jobs, lease)
 
 
 def _find_coalesced_rows(rows: Sequence[Row]) -> dict[str, list[Row]]:
@@ -168,19 +168,19 @@ async def _resolve_failed_row(
 ) -> Mapping[str, JobId | str]:
     """Return the existing job of a row that failed to enqueue, or else the error text."""
     if isinstance(error, DuplicateJob) and not isinstance(error, BeingCancelled):
-        return await _write_missing_receipts(store, {row.id: error.job_id}, lease)
+        return await write_missing_receipts(store, {row.id: error.job_id}, lease)
     # Another relay may have enqueued the row, or a later row may have superseded it.
     existing_jobs = await receipts_of(store, [row.id])
     if not existing_jobs:
         existing_jobs, _ = await _find_superseding_jobs(store, [row])
     if existing_jobs:
-        return await _write_missing_receipts(store, existing_jobs, lease)
+        return await write_missing_receipts(store, existing_jobs, lease)
     if isinstance(error, Contended):
         raise error
     return {row.id: str(error)}
 
 
-async def _write_missing_receipts(
+async def write_missing_receipts(
     store: JobStore, jobs: Mapping[str, JobId], lease: int
 ) -> dict[str, JobId]:
     """Point rows that lack a receipt to existing jobs; return each row's recorded job."""
@@ -238,18 +238,22 @@ def _has_other_arguments(row: Row, marker: KeyValue) -> bool:
 
 
 async def shorten_receipts(
-    store: JobStore, jobs: Sequence[tuple[Row, JobId]], kept_ms: int
+    store: JobStore, applied: Sequence[tuple[AnyRow, JobId | Applied]], kept_ms: int
 ) -> None:
     """Shorten the receipts of deleted rows to `kept_ms` plus `lookup_ms`; delete their markers."""
     steps: list[TxnOp] = []
-    for row, job_id in jobs:
-        lease = await store.job_space.leases.lease_for(kept_ms + lookup_ms(row.new))
-        steps.append(_make_receipt(store, row.id).put(job_id, lease))
+    for row, outcome in applied:
+        extra_ms = lookup_ms(row.new) if isinstance(row, Row) else 0
+        lease = await store.job_space.leases.lease_for(kept_ms + extra_ms)
+        if isinstance(outcome, Applied):
+            steps.append(ops.put(outcome.receipt, lease=lease))
+        else:
+            steps.append(_make_receipt(store, row.id).put(outcome, lease))
     # For each unique key: the range of the markers up to its last deleted row.
     obsolete_markers = {
         _build_marker_prefix(store, row): _build_later_marker_range(store, row)[0]
-        for row, _ in jobs
-        if _can_be_superseded(row)
+        for row, _ in applied
+        if isinstance(row, Row) and _can_be_superseded(row)
     }
     steps += (ops.delete(start, range_end=end) for start, end in obsolete_markers.items())
     await store.client.txn(success=steps)

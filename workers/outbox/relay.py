@@ -23,7 +23,7 @@ from functools import partial
 from itertools import accumulate
 from typing import Any, Self
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord.aliases import Duration, to_ms, to_seconds
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
@@ -33,12 +33,28 @@ from coord.workers.functions.catalog import read_catalog
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.store import JobStore
+from coord.workers.outbox.applying import apply_rows
 from coord.workers.outbox.connection import GRACE_S, IDLE_FACTOR, TIMEOUT_S, TimedConnection
-from coord.workers.outbox.databases import connector, execute, is_local_engine
-from coord.workers.outbox.outbox import Outbox, report_name
-from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
-from coord.workers.outbox.restrictions import refusal, with_allowed_keys
-from coord.workers.outbox.rows import BATCH_ROWS, Row, decode_row, keys_of, short_hash, split_keys
+from coord.workers.outbox.databases import connector, execute, identify_database, is_local_engine
+from coord.workers.outbox.outbox import DJANGO_REPORTS, Outbox, report_name
+from coord.workers.outbox.receipts import shorten_receipts
+from coord.workers.outbox.restrictions import operation_refusal, refusal, with_allowed_keys
+from coord.workers.outbox.rows import (
+    BATCH_ROWS,
+    NEVER_US,
+    AnyRow,
+    Applied,
+    FinalRefusal,
+    OperationRow,
+    Outcome,
+    Row,
+    decode_any_row,
+    decode_row,
+    is_exact,
+    keys_of,
+    short_hash,
+    split_keys,
+)
 
 BATCH_BYTES = 8 * MIB
 ASIDE_S = 60.0  # until a rejected row is retried; a new release may know its job
@@ -125,6 +141,7 @@ class Relay:
         self._name = report_name(self._table, database)
         self._next_report_s = 0.0
         self._has_checked_table = False
+        self._database_id = ""
         self._has_warned_of_other_spaces = False
         self._contended_ids: set[str] = set()
         """The rows of the last batch that waited for another relay."""
@@ -277,12 +294,23 @@ class Relay:
             set_aside=sum(group.rows for group in groups if group.reason),
             oldest_ms=round(1000 * max((group.oldest_s for group in groups), default=0)),
             failure=failure,
+            database=self._identify_database(),
         )
         try:
             self._call_cluster(partial(write_report, is_single=is_single), report)
         except CoordError as error:  # `coord doctor` tells of missing reports
             log.info("the relay of %s cannot report its status: %s", self._name, error)
         self._next_report_s = time.monotonic() + REPORT_S
+
+    def _identify_database(self) -> str:
+        """Return the ID by which programs see that their Django database is relayed, or ""."""
+        is_open_to_all = self._app.outbox_queues is None
+        if not self._database_id and is_open_to_all and self._name.startswith(DJANGO_REPORTS):
+            try:
+                self._database_id = self._run_on_new_connection(identify_database)
+            except Exception as error:  # noqa: BLE001 - each driver has errors of its own
+                log.info("the relay of %s cannot identify its database: %s", self._name, error)
+        return self._database_id
 
     def _warn_of_other_spaces(self, waiting: Sequence[Waiting]) -> None:
         """Warn of overdue rows that need another relay, once until they are gone."""
@@ -336,36 +364,33 @@ class Relay:
 
     def _enqueue_and_delete(
         self, connection: TimedConnection, retry_ids: Sequence[str]
-    ) -> list[tuple[Row, JobId]] | None:
+    ) -> list[tuple[AnyRow, JobId | Applied]] | None:
         """Enqueue the oldest rows and delete them; return their jobs, None without any row."""
         if (rows := self._take(connection, retry_ids)) is None:
             return None
         return self._settle(connection, rows, self._call_cluster(self._enqueue_known, rows))
 
-    async def _enqueue_known(self, store: JobStore, rows: list[Row]) -> dict[str, JobId | str]:
-        """Like `enqueue_rows`, but reject the rows whose function no application of the space has.
+    async def _enqueue_known(self, store: JobStore, rows: list[AnyRow]) -> dict[str, Outcome]:
+        """Like `apply_rows`, but reject the rows whose function no application of the space has.
 
         Applications can share a table, and any of their relays may take a row.
         """
-        names = {row.new.job.name for row in rows} - self._published_names
+        functions = {row.id: row.new.job.name for row in rows if isinstance(row, Row)}
+        names = {*functions.values()} - self._published_names
         if unknown_names := {name for name in names if not self._app._find(name)}:
             releases = (await read_catalog(store.client, store.places)).published
             self._published_names = {*release.functions for release in releases}
             unknown_names -= self._published_names
-        rejected: dict[str, JobId | str] = {}
-        accepted = []
-        blocked_keys: set[str] = set()
-        for row in rows:
-            is_unknown = row.new.job.name in unknown_names
-            if is_unknown:
-                rejected[row.id] = _UNKNOWN_FUNCTION.format(row.new.job.name)
-            if is_unknown or (blocked_keys and not blocked_keys.isdisjoint(row.keys)):
-                blocked_keys |= row.keys
-            else:
-                accepted.append(row)
-        return rejected | await enqueue_rows(store, accepted)
+        rejected = {
+            row_id: _UNKNOWN_FUNCTION.format(name)
+            for row_id, name in functions.items()
+            if name in unknown_names
+        }
+        return await apply_rows(store, rows, rejected)
 
-    def _take(self, connection: TimedConnection, retry_ids: Sequence[str] = ()) -> list[Row] | None:
+    def _take(
+        self, connection: TimedConnection, retry_ids: Sequence[str] = ()
+    ) -> list[AnyRow] | None:
         """Lock the oldest rows, and return those that may be enqueued; None without any row."""
         table = self._table
         dialect = connection.begin()
@@ -391,7 +416,7 @@ class Relay:
         invalid = {}
         for row_id, time_us, text in connection.execute(table.read(len(ids)), ids):
             row_or_reason = self._decode_and_check(row_id, time_us, text)
-            if isinstance(row_or_reason, Row):
+            if not isinstance(row_or_reason, str):
                 rows.append(row_or_reason)
             else:
                 invalid[row_id] = row_or_reason
@@ -408,79 +433,104 @@ class Relay:
         return connection.execute(self._table.take(dialect, BATCH_ROWS), [now_us, self._space])
 
     def _settle(
-        self, connection: TimedConnection, rows: list[Row], outcomes: dict[str, JobId | str]
-    ) -> list[tuple[Row, JobId]]:
-        """Delete and return the enqueued rows, and set aside the rejected rows."""
-        refused = {
-            row: outcome for row, outcome in outcomes.items() if not isinstance(outcome, JobId)
-        }
+        self, connection: TimedConnection, rows: list[AnyRow], outcomes: dict[str, Outcome]
+    ) -> list[tuple[AnyRow, JobId | Applied]]:
+        """Delete and return the applied rows, and set aside the rejected rows."""
+        applied = []
+        refused = {}
+        for row in rows:
+            outcome = outcomes.get(row.id)
+            if isinstance(outcome, JobId | Applied):
+                applied.append((row, outcome))
+            elif outcome is not None:
+                refused[row.id] = outcome
         self._set_aside(connection, refused, self._now_us())
-        jobs = [(row, job) for row in rows if isinstance(job := outcomes.get(row.id), JobId)]
-        if jobs:
-            connection.execute_all(partial(self._table.delete, ids=[row.id for row, _ in jobs]))
-        return jobs
+        if applied:
+            connection.execute_all(partial(self._table.delete, ids=[row.id for row, _ in applied]))
+        return applied
 
     def _now_us(self) -> int:
         return time.time_ns() // 1000
 
     def _select_unblocked_rows(
-        self, connection: TimedConnection, rows: list[Row], now_us: int
-    ) -> list[Row]:
-        """Return the rows that need not wait for an earlier one with the same key.
+        self, connection: TimedConnection, rows: list[AnyRow], now_us: int
+    ) -> list[AnyRow]:
+        """Return the rows that need not wait for an earlier one of their key or transaction.
 
-        Rows behind one that is set aside are postponed with it. Rows behind one that another relay
-        has locked are left to that relay at first, and then postponed, so that others can pass.
+        Rows behind one that is set aside are postponed with it, if it holds them up; see
+        `applying`. Rows behind one that another relay has locked are left to that relay at first,
+        and then postponed, so that others can pass.
         """
         previously_contended = self._contended_ids
         self._contended_ids = set()
-        keyed_ids = [row.id for row in rows if row.keys]
-        if not keyed_ids:
-            return rows
-        # For each unique or order key: the (creation time, retry time) of the rows that block it.
-        predecessors: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)
-        values = [rows[-1].time_us, self._space, *keyed_ids]
-        for keys, time_us, retry_us in connection.execute(
-            self._table.predecessors(len(keyed_ids)), values
-        ):
-            for key in split_keys(keys):
-                predecessors[key].append((time_us, retry_us))
+        predecessors = self._read_predecessors(connection, rows)
+        soon_us = now_us + int(STUCK_S * 1e6)
         unblocked = []
         postponed = defaultdict[int, list[str]](list)
         for row in rows:
+            waits_for_all = isinstance(row, OperationRow) and is_exact(row.transaction)
+            names = (*row.keys, *filter(None, [row.transaction]))
             retry_times = [
                 retry_at_us
-                for key in row.keys
-                for earlier_us, retry_at_us in predecessors[key]
+                for name in names
+                for retry_at_us, earlier_us in predecessors[name].items()
                 if earlier_us < row.time_us
+                and (name != row.transaction or waits_for_all or retry_at_us <= soon_us)
             ]
             if not retry_times:
                 unblocked.append(row)
                 continue
-            for key in row.keys:
-                predecessors[key].append((row.time_us, max(retry_times)))
+            for name in names:
+                predecessors[name].setdefault(max(retry_times), row.time_us)
             if max(retry_times) > now_us:
                 postponed[max(retry_times)].append(row.id)
             elif row.id in previously_contended:
-                postponed[now_us + int(STUCK_S * 1e6)].append(row.id)
+                postponed[soon_us].append(row.id)
             else:
                 self._contended_ids.add(row.id)
         for retry_us, ids in postponed.items():
             connection.execute_all(partial(self._table.postpone, ids=ids, retry_us=retry_us))
         return unblocked
 
+    def _read_predecessors(
+        self, connection: TimedConnection, rows: list[AnyRow]
+    ) -> defaultdict[str, dict[int, int]]:
+        """Find the earlier rows outside a batch, by their keys and transactions.
+
+        For each retry time of such rows, the result has the creation time of the first.
+        """
+        found = []
+        table = self._table
+        ids = [row.id for row in rows]
+        values = [rows[-1].time_us, self._space, *ids] if rows else []
+        if any(row.keys for row in rows):
+            for keys, time_us, retry_us in connection.execute(table.predecessors(len(ids)), values):
+                found += [(key, retry_us, time_us) for key in split_keys(keys)]
+        if transactions := sorted({row.transaction for row in rows} - {""}):
+            query = table.earlier_calls(len(ids), len(transactions))
+            found += map(tuple, connection.execute(query, [*values, *transactions]))
+        predecessors = defaultdict[str, dict[int, int]](dict)
+        for name, retry_us, time_us in found:
+            predecessors[name][retry_us] = min(time_us, predecessors[name].get(retry_us, time_us))
+        return predecessors
+
     def _set_aside(self, connection: TimedConnection, reasons: dict[str, str], now_us: int) -> None:
-        """Store why each row was rejected, and postpone the rows by ASIDE_S."""
+        """Store why each row was rejected, and postpone it by ASIDE_S unless that is final."""
         for row, reason in reasons.items():
             text = reason[:_ERROR_CHARS_MAX].encode("ascii", "backslashreplace").decode()
-            connection.execute(self._table.set_aside, (now_us + int(ASIDE_S * 1e6), text, row))
+            retry_us = NEVER_US if isinstance(reason, FinalRefusal) else now_us + int(ASIDE_S * 1e6)
+            connection.execute(self._table.set_aside, (retry_us, text, row))
         for reason in dict.fromkeys(reasons.values()):
             log.warning("rows of %s are set aside: %.1000s", self._table.name, reason)
 
-    def _decode_and_check(self, row_id: str, time_us: int, text: str) -> Row | str:
+    def _decode_and_check(self, row_id: str, time_us: int, text: str) -> AnyRow | str:
         """Return a row as it will be enqueued, or why it cannot be enqueued."""
-        written = decode_row(text)
-        if written is None:
+        row = decode_any_row(row_id, time_us, text)
+        if row is None:
             return "it is not a job"
+        if isinstance(row, OperationRow):
+            return operation_refusal(self._app, row_id, row.operation) or row
+        written = row.new
         new_job = written
         if refusal(self._app, row_id, written):
             new_job = with_allowed_keys(self._app, written)
@@ -488,7 +538,9 @@ class Relay:
                 return reason + _OTHER_RELEASE
         if self._app.outbox_queues is not None and not self._app._find(new_job.job.name):
             return _UNKNOWN_FUNCTION.format(new_job.job.name)
-        return Row(row_id, time_us, new_job, "" if new_job is written else keys_of(written))
+        return (
+            row if new_job is written else evolve(row, new=new_job, written_keys=keys_of(written))
+        )
 
     def _scan(self) -> Iterator[tuple[str, NewJob | None, str]]:
         """Yield each row's ID and job, and why this relay would set it aside. Locks nothing."""
@@ -500,8 +552,7 @@ class Relay:
         ):
             for last_id, text in page:
                 row = self._decode_and_check(last_id, 0, text)
-                is_valid = isinstance(row, Row)
-                yield last_id, decode_row(text), "" if is_valid else str(row)
+                yield last_id, decode_row(text), row if isinstance(row, str) else ""
 
     def _call_cluster[R](self, work: Callable[..., Awaitable[R]], *args: object) -> R:
         """Run a coroutine function that takes the job store first, and is safe to repeat.

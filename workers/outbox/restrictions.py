@@ -22,11 +22,14 @@ from coord.workers.jobs.operations.ids import is_row_id
 from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.outbox.rows import decode_row, encode_row, keys_of
 from coord.workers.values.plain import to_plain
+lazy from coord.workers.app.operations import Operation, SignalJob, SignalOrStart
 
 FORMS_MAX = 256
 
 
-def check_and_encode_row(app: App, row: str, new: NewJob) -> str:
+def check_and_encode_row(
+    app: App, row: str, new: NewJob, transaction: str = "", *, is_keyed: bool = False
+) -> str:
     """Encode a job as the text of a row, after making the checks that a relay will make.
 
     Raises:
@@ -35,7 +38,7 @@ def check_and_encode_row(app: App, row: str, new: NewJob) -> str:
     check_job(new.job)
     if not is_row_id(row):
         raise Misuse(f"row_id {row!r:.100}: must be 32 hexadecimal digits")
-    text = encode_row(new, app.places.space)
+    text = encode_row(new, app.places.space, transaction, is_keyed=is_keyed)
     as_relayed = (decode_row(text) if keys_of(new) else None) or new
     if reason := refusal(app, row, replace(as_relayed, legacy_unique=None)):
         raise Misuse(f"job {new.job.name}: {reason}")
@@ -71,6 +74,27 @@ def refusal(app: App, row: str, new: NewJob) -> str:
         return f"its keys cannot be checked: {type(error).__name__}"
     return (
         violation and f"the application is strict, and {violation}, or declare it on the function"
+    )
+
+
+def operation_refusal(app: App, row: str, operation: Operation) -> str:
+    """Return why the application's `outbox_queues` forbid an operation, or "" if it is allowed.
+
+    Pipelines, gates and schedules belong to no queue, so a restricted outbox cannot change them.
+    """
+    if not is_row_id(row):  # it becomes part of a key
+        return "its id is not 32 hexadecimal digits"
+    if (queues := app.outbox_queues) is None:
+        return ""
+    if isinstance(operation, SignalOrStart):
+        return refusal(app, row, operation.new_job)
+    if isinstance(operation, SignalJob) and not is_row_id(operation.job):
+        queue = operation.job.rpartition(":")[0]
+        is_allowed = best_match(queues, queue) is not None
+        return "" if is_allowed else f"the queue {queue!r:.200} is not in outbox_queues"
+    return (
+        f"{operation.title} is not limited to a queue, and `strict` or `outbox_queues` restricts "
+        "this outbox; make the call on the application, or use the outbox of an unrestricted one"
     )
 
 

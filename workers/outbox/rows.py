@@ -1,4 +1,4 @@
-"""The table of an outbox: its statements, and a job as the text of a row.
+"""The table of an outbox: its statements, and a job or another operation as the text of a row.
 
 `outbox.create_table(connection)` and `coord outbox create` create any missing database objects.
 They also replace an outdated trigger, which the relay warns about. Run them as the table's owner.
@@ -12,7 +12,8 @@ import hashlib
 import json
 import re
 from collections.abc import Sequence
-from typing import Annotated, Any
+from functools import cache
+from typing import Annotated, Any, ClassVar
 
 import msgspec
 from attrs import field, frozen
@@ -25,25 +26,49 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.fields.stored_fields import Since, newer_parts
-from coord.workers.jobs.job import decode_job, encode_job
+from coord.workers.jobs.job import JobId, decode_job, encode_job
+lazy from coord.workers.app.operations import Operation
 
 Statement = tuple[str, list[object]]
 TABLE = "coord_outbox"
 BATCH_ROWS = 500  # with their receipts, they fit into one transaction of the cluster
+NEVER_US = 2**62
+"""The retry time of a row whose refusal is final."""
+EXACT_TRANSACTION = "t"
+WHOLE_CONNECTION = "c"
+"""The first character of a transaction's ID; see `transactions`."""
 READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
 """For all of coord's transactions. At a higher level, even reads can fail or block writers."""
 _NAME = re.compile(r"([A-Za-z_]\w{0,50}\.)?[A-Za-z_]\w{0,50}", re.ASCII)
-# A row begins with hashes of its space and its keys. Their fixed width lets plain SQL read them.
+# A row begins with hashes of its space and its keys, and the ID of its transaction. Their fixed
+# width lets plain SQL read them.
 _HASH_CHARS = 16
 _NO_KEY = "-" * _HASH_CHARS
 _SPACE = '{"space":"'
 _KEYS = '","keys":"'
 _KEYS_AT = len(_SPACE) + _HASH_CHARS + 1
 _NAMES_SPACE = "SUBSTR(job, 3, 5) = 'space'"
-_IN_SPACE = f"(NOT {_NAMES_SPACE} OR SUBSTR(job, {len(_SPACE) + 1}, {_HASH_CHARS}) = ?)"
+# In the row of an operation, this mark replaces the last character of the space's hash. A relay of
+# format level 8 compares all characters, and so leaves the row alone.
+_OPERATION_MARK = "+"
+_IN_SPACE = (
+    f"(NOT {_NAMES_SPACE} OR SUBSTR(job, {len(_SPACE) + 1}, {_HASH_CHARS - 1})"
+    f" = SUBSTR(?, 1, {_HASH_CHARS - 1}))"
+)
 _HAS_KEYS = f"SUBSTR({{}}job, {_KEYS_AT + 3}, 4) = 'keys'"
+_KEYS_TEXT = f"SUBSTR(job, {_KEYS_AT + len(_KEYS)}, {2 * _HASH_CHARS})"
+_TRANSACTION = '","transaction":"'
+_TRANSACTION_TEXT = (
+    f"SUBSTR(job, {_KEYS_AT + len(_TRANSACTION)} + CASE WHEN {_HAS_KEYS.format('')}"
+    f" THEN {len(_KEYS) + 2 * _HASH_CHARS} ELSE 0 END, {_HASH_CHARS})"
+)
+_HEAD = re.compile(rf"{re.escape(_SPACE)}.{{16}}(?:{_KEYS}.{{32}})?{_TRANSACTION}(.{{16}})")
 _IS_CURRENT = "STRPOS(prosrc, 'TG_RELID') > 0"
 _POSTGRES_NOW_US = "CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000000 AS BIGINT)"
+_NOW_US = {
+    "postgresql": _POSTGRES_NOW_US,
+    "mysql": "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))",
+}
 
 
 def _check_table_name(name: str) -> str:
@@ -58,7 +83,7 @@ class Table:
     """The statements for one table, with ? for their parameters.
 
     Rows are not read with a cursor, because a transaction can become visible after a later one.
-    Rows with a unique key or an order key are ordered by the database's clock.
+    Rows are ordered by the database's clock.
     """
 
     name: str = field(default=TABLE, converter=_check_table_name)
@@ -148,16 +173,18 @@ class Table:
         For SQLite, the statement selects nothing but takes the write lock. Times that are then read
         from this machine's clock follow the order of commits.
         """
-        return {
-            "postgresql": f"SELECT {_POSTGRES_NOW_US}",
-            "mysql": "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))",
-            "sqlite": f"DELETE FROM {self.name} WHERE 0",
-        }[dialect]
+        if dialect == "sqlite":
+            return f"DELETE FROM {self.name} WHERE 0"
+        return f"SELECT {_NOW_US[dialect]}"
 
     @property
     def insert(self) -> str:
         """The statement that inserts a row; it takes the ID, the time and the job."""
         return f"INSERT INTO {self.name} (id, created_us, job) VALUES (?, ?, ?)"
+
+    def insert_now(self, dialect: str) -> str:
+        """Return `insert` with the time of a database server; it takes the ID and the job."""
+        return f"INSERT INTO {self.name} (id, created_us, job) VALUES (?, {_NOW_US[dialect]}, ?)"
 
     def take(self, dialect: str, limit: int) -> str:
         """Return the statement that locks and sizes the oldest rows; it takes time and space."""
@@ -181,11 +208,38 @@ class Table:
         It takes the time of the batch's last row, the space and the ids. It selects keys, the time
         of their first row, and the latest time for another attempt.
         """
-        keys = f"SUBSTR(job, {_KEYS_AT + len(_KEYS)}, {2 * _HASH_CHARS})"
         return (
-            f"SELECT {keys}, MIN(created_us), MAX(retry_us) FROM {self.name} WHERE created_us < ?"
-            f" AND {_IN_SPACE} AND {_HAS_KEYS.format('')} AND id NOT IN ({_placeholders(count)})"
-            " GROUP BY 1"
+            f"SELECT {_KEYS_TEXT}, MIN(created_us), MAX(retry_us) {self._earlier(count)}"
+            f" AND {_HAS_KEYS.format('')} GROUP BY 1"
+        )
+
+    def earlier_calls(self, count: int, transactions: int) -> str:
+        """Return the statement that finds the earlier rows of a batch's transactions outside it.
+
+        It takes the values of `predecessors`, and then the transactions. It selects a transaction,
+        a time for another attempt, and the time of the first row that has both.
+        """
+        return (
+            f"SELECT {_TRANSACTION_TEXT}, retry_us, MIN(created_us) {self._earlier(count)}"
+            f" AND {_TRANSACTION_TEXT} IN ({_placeholders(transactions)}) GROUP BY 1, 2"
+        )
+
+    def related(self, count: int, keys: int) -> str:
+        """Return the query for the IDs of earlier rows that some operations must not overtake.
+
+        It takes the values of `predecessors`, a transaction, and the keys of the operations.
+        """
+        first_key = f"SUBSTR({_KEYS_TEXT}, 1, {_HASH_CHARS})"
+        has_key = f" OR {first_key} IN ({_placeholders(keys)})" if keys else ""
+        return (
+            f"SELECT id {self._earlier(count)} AND ({_TRANSACTION_TEXT} = ?{has_key})"
+            f" LIMIT {BATCH_ROWS}"
+        )
+
+    def _earlier(self, count: int) -> str:
+        return (
+            f"FROM {self.name} WHERE created_us < ? AND {_IN_SPACE} AND retry_us < {NEVER_US}"
+            f" AND id NOT IN ({_placeholders(count)})"
         )
 
     def postpone(self, dialect: str, ids: Sequence[str], retry_us: int) -> list[Statement]:
@@ -195,7 +249,10 @@ class Table:
     @property
     def postponed(self) -> str:
         """The query for the IDs of postponed rows, oldest first; it takes the space."""
-        return f"SELECT id FROM {self.name} WHERE retry_us > 0 AND {_IN_SPACE} ORDER BY created_us"
+        is_postponed = f"retry_us > 0 AND retry_us < {NEVER_US}"
+        return (
+            f"SELECT id FROM {self.name} WHERE {is_postponed} AND {_IN_SPACE} ORDER BY created_us"
+        )
 
     def read_after(self, limit: int) -> str:
         """Return the query for a page of all rows; it takes the previous ID and the space."""
@@ -233,11 +290,55 @@ class Row:
     time_us: int
     new: NewJob
     written_keys: str = ""
+    transaction: str = ""
 
     @property
     def keys(self) -> set[str]:
         """The hashes of the job's unique key and order key, if it has them."""
         return split_keys(keys_of(self.new)) | split_keys(self.written_keys)
+
+
+@frozen
+class OperationRow:
+    """A start, a signal or a change of a schedule in an outbox."""
+
+    id: str
+    time_us: int
+    operation: "Operation"  # noqa: UP037  # stays lazy
+    transaction: str = ""
+
+    @property
+    def keys(self) -> set[str]:
+        """The hash of the operation's key, if it has one."""
+        return {short_hash(key.encode()) for key in (self.operation.key,) if key}
+
+
+@frozen
+class Applied:
+    """The outcome of an operation that reaches no job, with the key of its receipt."""
+
+    receipt: bytes
+
+
+class FinalRefusal(str):
+    """Why a row cannot be applied, if it must not be tried again."""
+
+    __slots__ = ()
+
+
+type AnyRow = Row | OperationRow
+type Outcome = JobId | Applied | str
+"""The job that a row has reached, its other receipt, or else why it was refused."""
+
+
+def is_applied(outcome: Outcome | None) -> bool:
+    """Tell whether a row has had its effect."""
+    return isinstance(outcome, JobId | Applied)
+
+
+def is_exact(transaction: str) -> bool:
+    """Tell whether an ID stands for one transaction, and not for all of a connection."""
+    return transaction.startswith(EXACT_TRANSACTION)
 
 
 def short_hash(name: bytes) -> str:
@@ -304,8 +405,18 @@ class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
     level_9: Annotated[str, Since(9)] = ""
 
 
-def encode_row(new: NewJob, space: bytes) -> str:
-    """Return a job as JSON in ASCII, which a database of any character set keeps as it is."""
+class _OperationRow(msgspec.Struct, frozen=True):
+    """The text of a row whose `operation` is msgpack, in Base64."""
+
+    since: ClassVar[int] = 9
+    operation: bytes
+
+
+def encode_row(new: NewJob, space: bytes, transaction: str = "", *, is_keyed: bool = False) -> str:
+    """Return a job as JSON in ASCII, which a database of any character set keeps as it is.
+
+    With `is_keyed`, PostgreSQL's trigger treats the row as one with keys, even if it has none.
+    """
     value = encode_job(new.job)
     row = _Row(
         new.queue, new.priority, new.when_taken, new.wait_max_ms, legacy_unique=new.legacy_unique
@@ -316,10 +427,20 @@ def encode_row(new: NewJob, space: bytes) -> str:
         row = replace(row, job=value.decode())
     else:
         row = replace(row, packed=base64.b64encode(value).decode())
-    head = {"space": short_hash(space)}
-    if keys := keys_of(new):
-        head["keys"] = keys
-    return json.dumps(head | msgspec.to_builtins(row), separators=(",", ":"))
+    return _join(short_hash(space), keys_of(new) or 2 * _NO_KEY * is_keyed, transaction, row)
+
+
+def encode_operation(operation: Operation, space: bytes, transaction: str) -> str:
+    """Return the text of an operation's row; see `encode_row`."""
+    key = short_hash(operation.key.encode()) if operation.key else _NO_KEY
+    row = _OperationRow(msgspec.msgpack.encode(operation))
+    return _join(short_hash(space)[:-1] + _OPERATION_MARK, key + _NO_KEY, transaction, row)
+
+
+def _join(space: str, keys: str, transaction: str, row: msgspec.Struct) -> str:
+    head = {"space": space, "keys": keys, "transaction": transaction}
+    fields = {name: text for name, text in head.items() if text} | msgspec.to_builtins(row)
+    return json.dumps(fields, separators=(",", ":"))
 
 
 def decode_row(text: str) -> NewJob | None:
@@ -342,10 +463,25 @@ def decode_row(text: str) -> NewJob | None:
     )
 
 
-def decode_selected_rows(selected_rows: Sequence[Sequence[Any]]) -> dict[str, Row]:
-    """Decode the result of `Table.read` to rows by ID, skipping those without a valid job."""
-    return {
-        row_id: Row(row_id, time_us, new_job)
-        for row_id, time_us, text in selected_rows
-        if (new_job := decode_row(text))
-    }
+def decode_any_row(row_id: str, time_us: int, text: str) -> AnyRow | None:
+    """Return a row of any kind; None if it is invalid."""
+    transaction = head[1] if (head := _HEAD.match(text)) else ""
+    if not text.startswith(_OPERATION_MARK, len(_SPACE) + _HASH_CHARS - 1):
+        new_job = decode_row(text)
+        return Row(row_id, time_us, new_job, transaction=transaction) if new_job else None
+    try:
+        packed = msgspec.json.decode(text, type=_OperationRow).operation
+        return OperationRow(row_id, time_us, _operation_decoder().decode(packed), transaction)
+    except (ValueError, TypeError, *UNREADABLE):
+        return None
+
+
+@cache
+def _operation_decoder() -> msgspec.msgpack.Decoder[Operation]:
+    return msgspec.msgpack.Decoder(Operation)
+
+
+def decode_selected_rows(selected_rows: Sequence[Sequence[Any]]) -> dict[str, AnyRow]:
+    """Decode the result of `Table.read` to rows by ID, skipping invalid ones."""
+    rows = (decode_any_row(*selected) for selected in selected_rows)
+    return {row.id: row for row in rows if row is not None}

@@ -61,16 +61,10 @@ async def start(
     info: RunInfo | None = None,
 ) -> str:
     """Validate and store a pipeline, and return its ID; see `PipelineStore.start`."""
-    check(pipeline)
-    if once:
-        check_name("once", once)
+    check_start(pipeline, once, info)
     await check_gates(job_space.client, job_space.places, pipeline)
     if info is not None:
         pipeline = fix_times(pipeline, info.due_unix_ms, info.zone)
-    elif pipeline.has_run_times:
-        detail = f"pipeline {pipeline.name!r} waits for a RunTime or RunDone: pass `due`, or "
-        detail += "schedule it"
-        raise error_from(ErrorCode.INVALID_OPTION, detail)
     places = PipelinePlaces(job_space.places)
     try:
         queues = {call.queue for stage in pipeline.stages for call in stage.calls}
@@ -86,6 +80,28 @@ async def start(
         return await _start_small(job_space, places, encoded, run)
     async with job_space.client.session(ttl=DRAFT_TTL_MS / 1000) as session:
         return await _start_large(job_space, places, pipeline, run, session)
+
+
+def check_start(pipeline: Pipeline, once: str, info: RunInfo | None) -> None:
+    """Raise Misuse if a pipeline cannot start, whatever the state of the cluster."""
+    check(pipeline)
+    if once:
+        check_name("once", once)
+    if info is None and pipeline.has_run_times:
+        detail = f"pipeline {pipeline.name!r} waits for a RunTime or RunDone: pass `due`, or "
+        detail += "schedule it"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
+def with_checked_stages(pipeline: Pipeline, names: Collection[str]) -> Pipeline:
+    """Return a decoded pipeline in which the jobs of some stages count as checked again."""
+
+    def checked(stage: Stage) -> Stage:
+        jobs = tuple(CheckedCall(**msgspec.structs.asdict(call)) for call in stage.jobs)
+        return msgspec.structs.replace(stage, jobs=jobs)
+
+    stages = tuple(checked(stage) if stage.name in names else stage for stage in pipeline.stages)
+    return msgspec.structs.replace(pipeline, stages=stages)
 
 
 async def _resolve_existing_pipeline(

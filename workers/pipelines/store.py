@@ -7,13 +7,16 @@ has a key, and for `retry` with `again`, which restarts its stages a second time
 """
 
 import builtins
-from collections.abc import AsyncIterator, Callable, Collection, Mapping
+import functools
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Mapping
 from datetime import date
+from typing import Any, cast
 
 from attrs import evolve
 
 from coord.aliases import Duration, to_seconds
 from coord.client import ops
+from coord.client.concurrency.tasks import unless
 from coord.client.reserve import using_reserve
 from coord.errors import CoordError, Misuse
 from coord.protocol.model import EventKind, KeyValue
@@ -36,7 +39,14 @@ from coord.workers.jobs.interfaces import JobClient, user_of
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.operations.ids import resolved
+from coord.workers.jobs.operations.ids import (
+    ROW_WAIT_MS,
+    find_row_pipeline,
+    is_row_id,
+    resolved,
+    wait_for_row_pipeline,
+)
+from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
 from coord.workers.jobs.queries.waits import time_limit
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunLabel
@@ -73,6 +83,17 @@ from coord.workers.pipelines.stops import cancel_steps
 from coord.workers.pipelines.unchanged_runs import find_pipeline_with_results
 
 LIST_PIPELINES = 100
+
+
+def _accepting_row_id[Method: Callable[..., Coroutine[Any, Any, Any]]](method: Method) -> Method:
+    """Let a method take the ID that `start` has returned within a transaction."""
+
+    @functools.wraps(method)
+    async def resolving(store: PipelineStore, pipeline: str, *args: Any, **kwargs: Any) -> Any:
+        refuse_uncommitted(pipeline, is_wait=method.__name__ == "wait")
+        return await method(store, await store._resolve(pipeline), *args, **kwargs)
+
+    return cast("Method", resolving)
 
 
 class PipelineStore:
@@ -130,6 +151,7 @@ class PipelineStore:
             self.job_space, self._before_start(pipeline), once, hooked=True, info=info
         )
 
+    @_accepting_row_id
     async def status(self, pipeline: str) -> Run:
         """Return the progress of a pipeline, or how it ended.
 
@@ -143,6 +165,7 @@ class PipelineStore:
             raise UnknownPipeline(f"no pipeline {pipeline!r}")
         return run
 
+    @_accepting_row_id
     async def spec(self, pipeline: str) -> Pipeline:
         """Return the definition of a pipeline, without jobs stored in pages.
 
@@ -190,6 +213,7 @@ class PipelineStore:
                     pipelines.append((name, run))
         return pipelines[:limit]
 
+    @_accepting_row_id
     async def wait(self, pipeline: str, timeout: Duration | None = None) -> Run:
         """Wait until a pipeline has ended, with a watch, and return its final progress.
 
@@ -202,6 +226,7 @@ class PipelineStore:
             UnknownPipeline: there is no such pipeline, or it was deleted.
         """
         timeout_s = to_seconds("timeout", timeout)
+        refuse_uncommitted(pipeline, is_wait=True)  # now with its own ID
         async with time_limit(timeout_s, f"pipeline {pipeline} has not ended"):
             return await self._wait_until_ended(pipeline)
 
@@ -222,6 +247,7 @@ class PipelineStore:
                 # Watch from the read's revision, so that an end just after the read is not missed.
                 return await self._watch_until_ended(key, reply.revision)
 
+    @_accepting_row_id
     async def explain(self, pipeline: str, *, brief: bool = False) -> PipelineExplanation:
         """Return the progress of each stage, and what it waits for.
 
@@ -239,6 +265,7 @@ class PipelineStore:
             self.job_space, pipeline, await self.spec(pipeline), run, brief=brief
         )
 
+    @_accepting_row_id
     @recorded("pipeline", is_rare=True)
     async def cancel(self, pipeline: str, reason: str = "", *, hard: bool = False) -> None:
         """Request the cancellation of a pipeline.
@@ -261,6 +288,7 @@ class PipelineStore:
         cancel_ops = cancel_steps(self.places, _check_pipeline_id(pipeline), cause, hard=hard)
         await self._write_if_running(pipeline, *cancel_ops)
 
+    @_accepting_row_id
     @recorded("pipeline", is_rare=True)
     async def signal(
         self,
@@ -314,6 +342,7 @@ class PipelineStore:
         key = self.places.signal(pipeline, name)
         await self._write_if_running(pipeline, ops.put(key, encode_given(record)))
 
+    @_accepting_row_id
     @recorded("pipeline", is_rare=True)
     async def reject(
         self, pipeline: str, name: str, reason: str, *, by: str = "", if_retries: int | None = None
@@ -343,6 +372,7 @@ class PipelineStore:
         decision_text = await format_decision(self.job_space, "rejected", reason, by)
         await reject(self.job_space, pipeline, name, decision_text, if_retries)
 
+    @_accepting_row_id
     async def plan_retry(
         self,
         pipeline: str,
@@ -370,6 +400,7 @@ class PipelineStore:
                 break
         return tuple(plan)
 
+    @_accepting_row_id
     @recorded("pipeline", is_rare=True)
     async def retry(
         self,
@@ -420,6 +451,7 @@ class PipelineStore:
             pipeline, request, definition, overlap=overlap, allow_outdated=allow_outdated
         )
 
+    @_accepting_row_id
     @recorded("pipeline", "mark done", is_rare=True)
     async def mark_done(
         self,
@@ -451,6 +483,7 @@ class PipelineStore:
         )
         await self._repair(pipeline, request, None, overlap=True)
 
+    @_accepting_row_id
     @recorded("pipeline", "open gate", is_rare=True)
     async def open_gate(
         self,
@@ -553,6 +586,7 @@ class PipelineStore:
             )
         return evolve(retry, guards=guards)
 
+    @_accepting_row_id
     @recorded("pipeline")
     async def remove(self, pipeline: str) -> None:
         """Delete an ended pipeline now, with all its results.
@@ -588,6 +622,7 @@ class PipelineStore:
 
     async def _iter_results(self, pipeline: str, stage: str) -> AsyncIterator[object]:
         job_space = self.job_space
+        pipeline = await self._resolve(pipeline)
         with if_permitted():
             pipeline = await find_pipeline_with_results(job_space, pipeline, stage)
         async for job_result in reading.results(
@@ -603,6 +638,7 @@ class PipelineStore:
         return self._iter_failures(_check_pipeline_id(pipeline), stage)
 
     async def _iter_failures(self, pipeline: str, stage: str) -> AsyncIterator[Failure]:
+        pipeline = await self._resolve(pipeline)
         live_kv, ended_kv = await self._read_run(pipeline)
         kv = live_kv or ended_kv
         run = None if kv is None else decode_run(kv.value)
@@ -612,6 +648,21 @@ class PipelineStore:
             job_space.client, job_space.places, pipeline, stage, cause
         ):
             yield await reading.decode_failure_args(failure, self._codecs)
+
+    async def _resolve(self, pipeline: str) -> str:
+        """Return a pipeline's own ID for that of its outbox row, which a relay may still have."""
+        if not is_row_id(_check_pipeline_id(pipeline)):
+            return pipeline
+        refuse_uncommitted(pipeline)
+        if own_id := await find_row_pipeline(self.job_space, pipeline):
+            return own_id
+        timer = self.job_space.timer
+        deadline = timer.until(timer.now_unix_ms() + ROW_WAIT_MS)
+        if own_id := await unless(deadline, wait_for_row_pipeline(self.job_space, pipeline), ""):
+            return own_id
+        raise UnknownPipeline(
+            f"no pipeline {pipeline!r}: its outbox row has not been relayed yet, or was rolled back"
+        )
 
     async def _read_label(self, pipeline: str) -> RunLabel | None:
         """Return a pipeline's label for `recorded`; None if the pipeline cannot be read."""

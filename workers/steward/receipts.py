@@ -1,4 +1,4 @@
-"""Renews outbox receipts, so that a row's ID finds its job for as long as the job is stored.
+"""Renews outbox receipts, so that a row's ID finds its job or pipeline while that is stored.
 
 It is not known in advance how long a job will wait, and a job does not know all the rows that refer
 to it. Receipts therefore have their own leases, and this chore examines those that expire soon.
@@ -17,6 +17,7 @@ from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.keys import is_pipeline_id
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.jobs.operations.ids import is_row_id
 from coord.workers.jobs.queries.lookup import find_all
@@ -70,6 +71,18 @@ async def _renew(tenure: Tenure, job_space: JobSpace, kvs: Sequence[KeyValue]) -
         ):
             by_queue[job.queue].append((kv, job))
     txns = []
+    for kv in kvs:
+        pipeline = kv.key.rpartition(b"/")[2]
+        if (
+            kv.lease
+            and receipt_ttls_ms[kv.lease] < SOON_MS
+            and is_pipeline_id(pipeline.decode(errors="replace"))
+        ):
+            spec = job_space.places.pipelines + b"spec/" + pipeline
+            put = ops.put(kv.key, lease=await job_space.leases.lease_for(RENEWED_MS))
+            unchanged = ops.modified(kv.key, "==", kv.mod_revision)
+            if (await job_space.client.get(spec, count_only=True)).count:
+                txns.append(PendingTxn((unchanged,), (put,)))
     for receipts in by_queue.values():
         statuses = await find_all(job_space, [job for _, job in receipts])
         job_ttls_ms = await _read_remaining_ms(

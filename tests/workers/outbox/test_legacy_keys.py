@@ -49,7 +49,7 @@ def test_a_strict_outbox_ignores_the_legacy_key_of_another_function(tmp_path, mo
     monkeypatch.setattr(
         restrictions,
         "encode_row",
-        lambda new, space: encode_row(replace(new, legacy_unique=foreign), space),
+        lambda new, space, *_, **__: encode_row(replace(new, legacy_unique=foreign), space),
     )
     with Kit(app):
         (other,) = app.enqueue_many([other_call])

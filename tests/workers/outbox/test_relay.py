@@ -81,14 +81,14 @@ def test_only_committed_rows_are_enqueued_in_order(kit, db, url):
 def test_a_row_is_enqueued_once_although_the_relay_fails_in_between(kit, db, url, monkeypatch):
     outbox.add(db, ship.options(result_ttl="400d").call(1))
     db.commit()
-    enqueue_rows = relay_module.enqueue_rows
+    apply_rows = relay_module.apply_rows
 
     async def losing_the_answer(*given):
-        await enqueue_rows(*given)
+        await apply_rows(*given)
         raise MaybeDone("no answer")
 
     with monkeypatch.context() as patch:
-        patch.setattr(relay_module, "enqueue_rows", losing_the_answer)
+        patch.setattr(relay_module, "apply_rows", losing_the_answer)
         with pytest.raises(MaybeDone):
             Relay(outbox, url).run_once()
     kit.advance(days=60)

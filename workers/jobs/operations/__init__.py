@@ -9,6 +9,7 @@ ownership                  joins a child job, and cancels it when its last owner
 old_children               keeps child jobs of an earlier run from overwriting newer results
 receipts                   idempotency keys, which make a request safe to repeat
 ids                        finds the job for the id of a row in an outbox
+rehearsal                  finds out whether a change would be refused, without making it
 filling                    marks that only some jobs of a batch are enqueued yet
 early_retries              shortens the wait of a failing job that other work waits for
 wakeup, signals            resume a waiting job

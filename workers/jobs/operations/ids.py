@@ -1,15 +1,25 @@
 """Finds the job for any id that coord hands out: its own, or that of its row in an outbox.
 
 Django's tasks have the ids of their rows. A receipt leads from there to the job; see `receipts`.
+The row of any other operation has a receipt too, which names the pipeline that it has started.
 """
 
 from coord.errors import Misuse
-from coord.recipes.parts.interfaces import UntilCompacted, next_batch
+from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.workers.jobs.errors import MalformedId, UnknownJob
 from coord.workers.jobs.job import ROW_ID_FORM, JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.operations.receipts import Receipt, read_receipt_jobs
+from coord.workers.jobs.operations.receipts import (
+    KEPT_MS,
+    Receipt,
+    Receipts,
+    created_id,
+    read_receipt_jobs,
+)
+from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
+
+ROW_WAIT_MS = 3_000  # a relay polls each second
 
 
 def is_row_id(text: str) -> bool:
@@ -20,6 +30,30 @@ def is_row_id(text: str) -> bool:
 def row_receipt(places: Places, row: str) -> Receipt:
     """Return the receipt that is written when a row is enqueued."""
     return Receipt(places.outbox + row.encode() + b"/")
+
+
+def operation_receipts(job_space: JobSpace, row: str, kept_ms: int = KEPT_MS) -> Receipts:
+    """Return the receipts of a row that reaches no job; the only one is ROW.done.0/RESULT."""
+    scope = job_space.places.outbox + row.encode() + b"."
+    return Receipts(job_space, scope, scope + b"done", kept_ms)
+
+
+async def find_row_pipeline(job_space: JobSpace, row: str) -> str:
+    """Return the ID of the pipeline that an outbox row has started; "" if there is none."""
+    prefix = operation_receipts(job_space, row).at(0)
+    receipt = only(await job_space.client.get(prefix, prefix=True, limit=1))
+    return created_id(receipt) if receipt else ""
+
+
+async def wait_for_row_pipeline(job_space: JobSpace, row: str) -> str:
+    """Wait until an outbox row has started its pipeline, and return the ID of that."""
+    prefix = operation_receipts(job_space, row).at(0)
+    while True:
+        with UntilCompacted():
+            async with job_space.client.watch(prefix, prefix=True) as watch:
+                while not (pipeline := await find_row_pipeline(job_space, row)):
+                    await next_batch(watch)
+                return pipeline
 
 
 def parse_job_id(given: JobId | str) -> JobId:
@@ -38,6 +72,7 @@ async def resolved(job_space: JobSpace, given: JobId | str) -> JobId:
     """
     if isinstance(given, JobId) or not is_row_id(given):
         return parse_job_id(given)
+    refuse_uncommitted(given)
     (job_id,) = await read_receipt_jobs(
         job_space.client, [row_receipt(job_space.places, given).get]
     )

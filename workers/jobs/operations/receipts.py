@@ -98,6 +98,7 @@ class Receipts:
     job_space: JobSpace
     scope: bytes
     prefix: bytes
+    kept_ms: int = KEPT_MS
 
     @classmethod
     def of(
@@ -160,7 +161,7 @@ class Receipts:
         while missing_indexes := [index for index in range(count) if index not in receipts]:
             try:
                 await attempt(
-                    missing_indexes, await leases.lease_for(KEPT_MS, len(missing_indexes))
+                    missing_indexes, await leases.lease_for(self.kept_ms, len(missing_indexes))
                 )
             except (NotDone, Misuse) as error:
                 if leases.forget_if_lost(error):

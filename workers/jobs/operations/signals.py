@@ -149,6 +149,16 @@ def signal_warning(status: JobStatus | None, name: str) -> str:
     return f"job {status.id} waits for {awaited}; the signal {name!r} is kept for a later wait"
 
 
+def check_findable(new_job: NewJob) -> None:
+    """Raise Misuse unless `signal_or_start` can find the job by its unique key."""
+    if not new_job.job.unique or new_job.when_taken is WhenTaken.DEBOUNCE:
+        detail = (
+            f"job {new_job.job.name} needs a unique key so that a signal can find it; "
+            "declare one such as Unique(key='{order}'), without the policy debounce"
+        )
+        raise Misuse(detail)
+
+
 async def signal_or_start(
     job_space: JobSpace,
     new_job: NewJob,
@@ -157,12 +167,7 @@ async def signal_or_start(
     idempotency_key: str | None,
 ) -> JobId:
     """Signal the holder of the new job's unique key, or else enqueue and signal the job."""
-    if not new_job.job.unique or new_job.when_taken is WhenTaken.DEBOUNCE:
-        detail = (
-            f"job {new_job.job.name} needs a unique key so that a signal can find it; "
-            "declare one such as Unique(key='{order}'), without the policy debounce"
-        )
-        raise Misuse(detail)
+    check_findable(new_job)
     enqueuing(job_space, new_job)  # an invalid job is refused even if it is not needed this time
     receipt = _make_receipt(
         job_space, f"{new_job.queue}:{new_job.job.unique}", name, idempotency_key

@@ -4,6 +4,7 @@ status                   a job as users see it: `JobStatus`, and the fields of i
 lookup, business_keys    one job, by its id or by its unique key
 listing, search, newest  the jobs of one queue or of several, in bounded pages
 waits                    waits for jobs to finish, using watches
+uncommitted              refuses a wait that the caller's own transaction would block
 queues, queue_patterns   queues as a whole, and those that match a pattern
 error_groups             dead and retrying jobs by their kind of error
 aside_jobs               whether a queue has jobs that have stepped aside

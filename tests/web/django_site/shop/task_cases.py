@@ -417,7 +417,8 @@ class JobsOfPlainApp(JobsInTransactions):
         module = ModuleType("plain")
         module.app = self.make_app(get_app().places.space)
         with mock.patch.dict(sys.modules, plain=module):
-            assert bool(load_app("plain:app")._outboxes) == self.uses_outbox
+            outboxes = load_app("plain:app")._outboxes
+            assert any(outbox._is_declared for outbox in outboxes) == self.uses_outbox
 
 
 class JobsOfOtherSpace(JobsOfPlainApp):

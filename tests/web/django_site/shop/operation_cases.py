@@ -1,0 +1,146 @@
+"""Pipeline starts and signals within `atomic`, and a plain `App` that finds its relay."""
+
+from datetime import date
+from unittest import mock
+
+from asgiref.sync import async_to_sync
+from django.conf import settings
+from django.db import connection, transaction
+from django.test import TransactionTestCase
+from shop.cases import with_options
+
+from coord import Misuse, Refused, Unavailable
+from coord.django import get_app, other_apps
+from coord.django.models import OutboxRow
+from coord.workers import App, Flow, Gate, Kit, Outbox, PipelineBuilder, Relay, Signal, Unique
+from coord.workers.jobs.fleet.format_level import FormatLevel
+
+
+class Outboxed(TransactionTestCase):
+    databases = frozenset({"default", "b"})
+    options = frozendict(enqueue="outbox")
+
+    def setUp(self):
+        self.enterContext(with_options(**self.options, space=f"{self.id()}/"))
+        self.app = app = get_app()
+        self.ran = ran = []
+
+        @app.job(unique=Unique(key="{order}", policy="keep"))
+        def fulfil(flow: Flow, order: int) -> list[str]:
+            return [flow.wait("note", str), flow.wait("note", str)]
+
+        self.fulfil = fulfil
+        self.report = app.job(name="report")(lambda: ran.append("report"))
+        self.kit = self.enterContext(Kit(app))
+
+    def pipeline(self, gate=None):
+        builder = PipelineBuilder("summary")
+        builder.stage(self.report, gate=gate)()
+        return builder.build()
+
+    def test_signals_follow_the_commit_in_order(self):
+        with transaction.atomic():
+            job = self.fulfil.enqueue(1)
+            async_to_sync(self.app.signal_or_start_async)(self.fulfil.call(1), "note", "first")
+            with transaction.atomic():
+                self.app.jobs.signal(job.id, "note", "never")
+                transaction.set_rollback(True)
+            job.signal("note", "second")
+        assert job.result() == ["first", "second"]
+
+    def test_pipelines_gates_and_schedules_get_only_committed_signals(self):
+        self.app.gates.set(Gate("held", Signal("open"), queue="default"))
+        self.app.schedule("yearly", "0 3 1 7 *", self.pipeline(Signal("go")))
+        for is_undone in True, False:
+            with transaction.atomic():
+                started = self.app.pipelines.start(self.pipeline(Signal("go")))
+                self.app.pipelines.signal(started, "go")
+                self.app.gates.signal("held", "open")
+                self.app.schedules.signal("yearly", "go", date(2026, 7, 1))
+                transaction.set_rollback(is_undone)
+            self.kit.run()
+            assert self.ran == ([] if is_undone else ["report"])
+        assert self.app.pipelines.wait(started).name == "summary"
+        self.kit.advance(days=200)
+        assert self.ran == ["report", "report"]
+
+    def test_waiting_for_an_uncommitted_call_is_refused(self):
+        job = self.fulfil.enqueue(1)
+        with transaction.atomic():
+            started = self.app.pipelines.start(self.pipeline())
+            job.signal("note", "first")
+            other = self.app.signal_or_start(self.fulfil.call(2), "note", "first")
+            waits = (
+                lambda: self.app.pipelines.wait(started),
+                lambda: list(self.app.results([job])),
+                lambda: job.wait_for_state("stage"),
+                job.result,
+                other.result,
+            )
+            for wait in waits:
+                with self.assertRaisesMessage(Misuse, "only when its transaction commits"):
+                    wait()
+        job.signal("note", "second")
+        assert job.result() == ["first", "second"]
+
+    def test_cancelling_is_immediate_and_a_known_refusal_is_raised(self):
+        job = self.fulfil.enqueue(1)
+        with transaction.atomic():
+            job.cancel(now=True)
+            self.kit.run()
+            with self.assertRaisesMessage(Refused, "has ended"):
+                job.signal("note", "late")
+
+
+class OnCommit(Outboxed):
+    options = frozendict(enqueue="on_commit")
+
+
+class Strict(Outboxed):
+    options = frozendict(enqueue="outbox", strict=True)
+
+
+class AlongsideOlderWorkers(Outboxed):
+    def setUp(self):
+        super().setUp()
+        is_reached = FormatLevel.is_reached
+
+        async def is_at_most_8(levels, level):
+            return level < 9 and await is_reached(levels, level)
+
+        self.enterContext(mock.patch.object(FormatLevel, "is_reached", is_at_most_8))
+
+
+class WithoutKit(TransactionTestCase):
+    databases = frozenset({"default", "b"})
+
+    def test_a_signal_does_not_overtake_one_that_waits_for_the_relay(self):
+        with with_options(enqueue="outbox", space=f"{settings.SCRATCH.name}.overtaking/"):
+            app = get_app()
+            job = app.job(name="wait")(lambda: None).enqueue()
+            Outbox(app).signal(connection, job.id, "note", "first")
+            with transaction.atomic():
+                job.signal("note", "second")
+                with self.assertRaises(Misuse):
+                    job.result()
+            client = app.wait(app.store()).client
+            assert app.wait(client.get(app.places.signals, prefix=True)).kvs == ()
+            assert Relay(Outbox(app), "django:default").run_once() == 2
+
+    def test_a_plain_app_uses_the_outbox_once_its_relay_has_reported_on_the_database(self):
+        app = self.enterContext(App(space=f"{settings.SCRATCH.name}.plain/"))
+        ship = app.job(name="ship")(lambda: None)
+
+        def count_rows_after_enqueue():
+            with transaction.atomic():
+                ship.enqueue()
+            return OutboxRow.objects.count()
+
+        assert count_rows_after_enqueue() == 0
+        Relay(Outbox(app), "django:b")._report()  # another database, as of another service
+        assert count_rows_after_enqueue() == 0
+        other_apps.share_outboxes(app)  # as its workers do
+        Relay(*app._outboxes)._report()
+        assert count_rows_after_enqueue() == 1
+        with mock.patch.object(other_apps, "read_reports", side_effect=Unavailable("down")):
+            assert count_rows_after_enqueue() == 2
