@@ -222,6 +222,18 @@ class RelayDescription(msgspec.Struct, frozen=True, array_like=True):
     outboxes: tuple[PlainOutbox | None, ...]
 
 
+class LoadedCode(msgspec.Struct, frozen=True, array_like=True):
+    """The files of an imported application.
+
+    Attributes:
+        folder: the folder that has its package, without links; empty if it has none of its own.
+        fingerprint: changes with the name, size or modification time of any imported file there.
+    """
+
+    folder: bytes = b""
+    fingerprint: bytes = b""
+
+
 class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """The application is imported.
 
@@ -249,6 +261,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         unmatched_names: warnings about declarations that seem to apply to nothing.
         relay: None if every relay must import the application.
         inherited_bytes: the part of `rss_bytes` that a fork shares with the preloading process.
+        code: where the application was imported from.
     """
 
     functions: dict[str, str]
@@ -275,6 +288,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     unmatched_names: tuple[str, ...] = ()
     relay: RelayDescription | None = None
     inherited_bytes: int = 0
+    code: LoadedCode = LoadedCode()
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
@@ -472,6 +486,14 @@ class ProgramMark(msgspec.Struct, frozen=True, array_like=True, tag=53):
     is_owned: bool
 
 
+class ProgramStarted(msgspec.Struct, frozen=True, array_like=True, tag=59):
+    """The identity of a program with a mark; a process title would overwrite the mark itself."""
+
+    mark: str
+    pid: int
+    started: float
+
+
 class Spoiled(msgspec.Struct, frozen=True, array_like=True, tag=54):
     """The child has ended a program that later jobs may need, so it must be replaced.
 
@@ -615,7 +637,7 @@ JobEvent = (
 )
 FromChild = (
     Loaded | NotLoaded | JobEvent | Outcome | Lingering | Recalled | Probed | Forked | Exited
-    | ProgramMark | Spoiled | DeclarationReport | Idle
+    | ProgramMark | ProgramStarted | Spoiled | DeclarationReport | Idle
 )  # fmt: skip
 
 _encoder = msgspec.msgpack.Encoder()

@@ -68,6 +68,7 @@ from coord.workers.errors import BadArguments
 from coord.workers.functions.call import NO_DEFAULTS, Call, PackedArguments
 from coord.workers.functions.context import body_here
 from coord.workers.functions.function import JobType
+from coord.workers.functions.own_modules import OwnModules
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.errors import UnknownJob
@@ -369,6 +370,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             import_all(module, skip)
         if urls := getattr(settings, "ROOT_URLCONF", ""):
             modules.append(importlib.import_module(urls))
+        OwnModules(self.app.include).resolve_lazy_imports()
         module_tasks = [
             attribute
             for module in modules

@@ -1,9 +1,10 @@
-"""Finds running processes by their process group, or by a mark in their environment.
+"""Finds running processes by their IDs, their process group, or a mark in their environment.
 
 A program inherits the mark from its parent, so it is found even after it has left the group and
 its parent has exited. Linux has this information in /proc; other systems need psutil.
 """
 
+import functools
 import os
 import signal
 import sys
@@ -22,6 +23,10 @@ _PARENT = 1
 _GROUP = 2
 _START_TIME = 19
 _IGNORED_SIGNALS = 30
+_PRUNED_FROM = 64
+
+type Identity = tuple[int, float]
+"""The ID and the start time of a process, which no other process shares."""
 
 
 class Process(NamedTuple):
@@ -33,10 +38,14 @@ class Process(NamedTuple):
     group: int
     ignores_term: bool = False
 
+    @property
+    def identity(self) -> Identity:
+        """What does not change while the process runs."""
+        return self.pid, self.started
+
     def is_running(self) -> bool:
         """Return whether the process has not exited yet."""
-        current = read_process(self.pid)
-        return current is not None and current.started == self.started
+        return _is_running(self.identity)
 
     def send_signal(self, number: int) -> bool:
         """Send a signal; return False if the process has exited or belongs to another user."""
@@ -74,35 +83,88 @@ def is_cleaning_up(leader: int) -> bool:
     return any(not process.ignores_term for process in filter(None, map(read_process, members)))
 
 
-def has_programs(leader: int) -> bool:
-    """Return whether the leader of a group has a running child, or another process in its group."""
-    others = filter(None, (read_process(pid) for pid in _all_pids() if pid != leader))
-    return any(leader in (process.parent, process.group) for process in others)
+def has_programs(leader: int, helpers: Collection[int] = ()) -> bool:
+    """Return whether the leader of a group has a running child, or another process in its group.
+
+    The `helpers` do not count, but their children do.
+    """
+    own_pids = {leader, *helpers}
+    others = filter(None, (read_process(pid) for pid in _all_pids() if pid not in own_pids))
+    return any(process.parent in own_pids or process.group == leader for process in others)
 
 
-def find_marked(marks: Collection[str], known: Iterable[Process] = ()) -> list[Process]:
+class MarkedPrograms:
+    """Some marks, each with the programs that are known to have it.
+
+    A program that sets its process title overwrites its environment, so its ID is kept too.
+    """
+
+    def __init__(self) -> None:
+        self.by_mark: dict[str, set[Identity]] = {}
+        self._count_max = _PRUNED_FROM
+
+    def add(self, mark: str, program: Identity | None = None) -> None:
+        """Add a mark, and a program that has it. Forgets programs that have exited."""
+        programs = self.by_mark.setdefault(mark, set())
+        if program is not None:
+            programs.add(program)
+        if len(programs) > self._count_max:
+            programs -= {known for known in programs if not _is_running(known)}
+            self._count_max = _PRUNED_FROM + 2 * len(programs)
+
+    def remove(self, mark: str) -> None:
+        """Forget a mark and its programs."""
+        self.by_mark.pop(mark, None)
+
+    def list_known(self) -> list[Identity]:
+        """Return the known programs of all marks; some may have exited."""
+        return [*programs for programs in self.by_mark.values()]
+
+
+class ProcessTable:
+    """The processes that are running now. Reading them all is slow, so searches can share this."""
+
+    def __init__(self) -> None:
+        self._processes = list(filter(None, map(read_process, _all_pids())))
+        self._mark_of = functools.cache(_mark_of)
+
+    def find(
+        self, marks: Collection[str], known: Iterable[Identity] = (), leader: int | None = None
+    ) -> list[Process]:
+        """Return the processes that have a mark, are known or have a leader, with descendants.
+
+        `leader` is the leader of a process group, and is not returned itself.
+        """
+        identities = set(known)
+        found: list[Process] = []
+        others_by_parent: defaultdict[int, list[Process]] = defaultdict(list)
+        for process in self._processes:
+            if (
+                process.identity in identities
+                or process.group == leader != process.pid
+                or (marks and self._mark_of(process.pid) in marks)
+            ):
+                found.append(process)
+            else:
+                others_by_parent[process.parent].append(process)
+        for process in found:  # the list grows
+            found += others_by_parent.pop(process.pid, [])
+        return found
+
+
+def find_marked(marks: Collection[str], known: Iterable[Identity] = ()) -> list[Process]:
     """Return the running processes that have one of the marks or are known, with descendants."""
-    if not marks:
-        return []
-    identities = {(process.pid, process.started) for process in known}
-    marked_processes: list[Process] = []
-    others_by_parent: defaultdict[int, list[Process]] = defaultdict(list)
-    for process in filter(None, map(read_process, _all_pids())):
-        if (process.pid, process.started) in identities or _mark_of(process.pid) in marks:
-            marked_processes.append(process)
-        else:
-            others_by_parent[process.parent].append(process)
-    unvisited = list(marked_processes)
-    while unvisited:
-        children = others_by_parent.pop(unvisited.pop().pid, [])
-        marked_processes += children
-        unvisited += children
-    return marked_processes
+    return ProcessTable().find(marks, known) if marks else []
 
 
-def kill_marked(marks: Collection[str], known: Iterable[Process] = ()) -> list[Process]:
+def kill_marked(marks: Collection[str], known: Iterable[Identity] = ()) -> list[Process]:
     """Kill and return the processes of `find_marked`. Repeat the call until it returns none."""
     return [process for process in find_marked(marks, known) if process.send_signal(signal.SIGKILL)]
+
+
+def _is_running(identity: Identity) -> bool:
+    current = read_process(identity[0])
+    return current is not None and current.identity == identity
 
 
 def _all_pids() -> list[int]:

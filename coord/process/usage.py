@@ -5,6 +5,7 @@ What the system does not tell is 0.
 
 import os
 import sys
+from contextlib import suppress
 from typing import NamedTuple
 lazy import ctypes
 
@@ -45,6 +46,21 @@ def resident_bytes(pid: int) -> int:
             return int(psutil.Process(pid).memory_info().rss)
         except psutil.Error:
             return 0
+
+
+def proportional_bytes(pid: int) -> int:
+    """Return the resident memory of a process, with shared pages divided among their users.
+
+    This takes some milliseconds for each GiB. Other systems than Linux omit shared pages.
+    """
+    if sys.platform == "linux":
+        for name in ("smaps_rollup", "smaps"):  # some sandboxes have only the long form
+            with suppress(OSError), open(f"/proc/{pid}/{name}", "rb") as lines:
+                return sum(int(line.split()[1]) << 10 for line in lines if line[:4] == b"Pss:")
+    else:
+        with suppress(psutil.Error):
+            return int(psutil.Process(pid).memory_full_info().uss)
+    return 0
 
 
 def release_free_memory() -> None:

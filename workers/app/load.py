@@ -3,9 +3,11 @@
 import importlib.util
 import sys
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
 
+from coord.process.lazy_imports import resolve_global
 from coord.workers.app.app import App
 from coord.workers.app.django_setup import (
     DjangoConnections,
@@ -14,6 +16,7 @@ from coord.workers.app.django_setup import (
     set_up_django,
 )
 from coord.workers.app.importing import import_all, import_or_raise, make_not_found_error
+from coord.workers.functions.own_modules import OwnModules
 
 NAMES_LISTED = 10
 APPS_SHOWN_MAX = 3
@@ -22,6 +25,9 @@ _FOR_DJANGO = "; for Django, set DJANGO_SETTINGS_MODULE and use coord.django.bac
 
 def load_app(path: str, include: Iterable[str] = ()) -> App:
     """Import an application and the modules that it includes.
+
+    Lazy imports of the application's own modules are resolved, so that all its job functions are
+    declared, and a module that is broken fails now.
 
     If DJANGO_SETTINGS_MODULE is set, Django is set up first, and broken or old database connections
     are closed around each job.
@@ -52,13 +58,22 @@ def load_app(path: str, include: Iterable[str] = ()) -> App:
         raise make_not_found_error(f"{path}: {reason}") from error
     if not isinstance(app, App):
         raise make_not_found_error(f"{path}: {attribute!r} is not an App")
-    for module_name in dict.fromkeys((*app.include, *include)):
+    included = dict.fromkeys((*app.include, *include))
+    for module_name in included:
         import_all(import_or_raise(module_name, module_name))
+    _resolve_lazy_imports(path, (name, *included))
     if uses_django and not any(isinstance(hook, DjangoConnections) for hook in app.hooks):
         app.add_hooks(DjangoConnections(app))
     if uses_django and (django := find_transaction_support()):
         django.share_outboxes(app)
     return app
+
+
+def _resolve_lazy_imports(path: str, named_modules: Iterable[str]) -> None:
+    try:
+        OwnModules(named_modules).resolve_lazy_imports()
+    except ImportError as error:
+        raise make_not_found_error(f"{path}: {error}") from error
 
 
 def _import_only_app(name: str) -> App:
@@ -99,7 +114,15 @@ def _suggest_imports(name: str) -> str:
 
 def _find_apps(module: ModuleType) -> dict[App, str]:
     """Return the Apps of a module, each with a name it has there."""
-    return {member: name for name, member in vars(module).items() if isinstance(member, App)}
+    _resolve_lazy_imports(module.__name__, [module.__name__])
+    namespace = vars(module)
+    apps = {member: name for name, member in namespace.items() if isinstance(member, App)}
+    if not apps:  # it may import its App lazily from an installed package
+        for name in list(namespace):
+            with suppress(ImportError):  # a library that is not installed has no App
+                if isinstance(member := resolve_global(namespace, name), App):
+                    return {member: name}
+    return apps
 
 
 def _find_spec(name: str) -> object:

@@ -7,6 +7,7 @@ Running jobs:
   spawned_jobs            keeps those jobs, and sends them in pages if they are many
   job_functions           the interface of job functions, and their description for the worker
   relay_description       what the relay of the worker needs to know of the application
+  loaded_code             the folder and files of the application, for reloads
   result_encoding         encodes what a job function returns
   losses                  tells hooks of lost attempts and of stored outcomes
 

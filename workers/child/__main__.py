@@ -46,6 +46,7 @@ from coord.workers.child.exception_text import import_failure, reuse_thread
 from coord.workers.child.fork_server import run_program, serve_forks
 from coord.workers.child.inheritance import Inheritance
 from coord.workers.child.job_functions import loaded
+from coord.workers.child.loaded_code import describe_code
 from coord.workers.child.log_lines import JobLogHandler
 from coord.workers.child.process import (
     ProcessState,
@@ -105,6 +106,7 @@ def main(arguments: list[str]) -> None:
     inheritance = Inheritance() if "--fork-server" in arguments else None
     with inheritance.recording() if inheritance else nullcontext():
         functions = _load_app_or_exit(app, include, channel)
+    code = describe_code([app.partition(":")[0], *functions.include, *include.split(",")])
     if not logging.getLogger().handlers:
         handler = JobLogHandler(logs.fields, logs.write, as_json=logs.as_json)
         logging.basicConfig(level=logging.INFO, handlers=[handler])
@@ -128,6 +130,7 @@ def main(arguments: list[str]) -> None:
                 inherited_bytes=inherited_bytes,
                 uses_index=uses_index,
                 relay=relay,
+                code=code,
             )
         )
         config = channel.first()

@@ -14,16 +14,29 @@ from coord.process.process_table import has_programs
 from coord.workers.child.installed_code import is_installed
 
 _POOL_LOOP = ("concurrent.futures.thread", "_worker")
+_HELPERS = (  # the module, its object, and the attribute with the process ID
+    ("multiprocessing.forkserver", "_forkserver", "_forkserver_pid"),
+    ("multiprocessing.resource_tracker", "_resource_tracker", "_pid"),
+)
 
 
 def has_background_work(app_module: str) -> bool:
     """Return whether a thread other than the main one, or a program of this process, is working."""
     threads = {thread.ident: thread for thread in threading.enumerate()}
-    return has_programs(os.getpid()) or any(
+    return has_programs(os.getpid(), _find_helpers()) or any(
         _is_working(threads.get(ident), frame, app_module)
         for ident, frame in sys._current_frames().items()
         if ident != threading.main_thread().ident
     )
+
+
+def _find_helpers() -> list[int]:
+    """Return the IDs of Python's fork server and resource tracker, which outlive their pools."""
+    pids = (
+        getattr(getattr(sys.modules.get(module), helper, None), attribute, None)
+        for module, helper, attribute in _HELPERS
+    )
+    return [pid for pid in pids if pid is not None]
 
 
 def _is_working(thread: threading.Thread | None, innermost: FrameType, app_module: str) -> bool:

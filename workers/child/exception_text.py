@@ -16,9 +16,10 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Any
 
+from coord.process import lazy_imports
 from coord.workers.app import importing, load
 from coord.workers.errors import AppNotFound
-from coord.workers.functions import hooks
+from coord.workers.functions import hooks, own_modules
 from coord.workers.functions.migration_hints import add_setup_hint
 
 ANSWER_S = 2.0
@@ -208,6 +209,8 @@ _IMPORT_MACHINERY_PATHS = (
     os.path.dirname(importlib.__file__) + os.sep,
     load.__file__,
     importing.__file__,
+    own_modules.__file__,
+    lazy_imports.__file__,
     os.path.join(os.path.dirname(__file__), "__main__.py"),
 )
 _PACKAGE = os.path.dirname(os.path.dirname(hooks.__file__))

@@ -8,6 +8,8 @@ the application is not forked.
 - Random numbers differ between children. Each child reseeds the modules `random` and
   `numpy.random`, and their generators that were created without a seed. A numpy generator with a
   seed of more than 96 bits is treated as unseeded.
+- Event loops, pipes, socket pairs and writable shared memory cannot be separated. Neither can a
+  value that was computed from the process index.
 - The worker cannot check everything that the import creates. All children get the same copy of
   generated IDs, and of the random generators of other libraries. Each child runs the `atexit`
   handlers.
@@ -33,12 +35,14 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from coord.process.private_apis import foreign
+from coord.workers.child_protocol import PROCESS_INDEX
 
 _SEED_BITS_MAX = 96  # numpy takes 128 bits from the system, and does not record that it has
 _THREAD_EXIT_S = 0.5  # the system still lists a thread for a moment after it was joined
 _THREAD_CHECK_S = 0.01
 # pyarrow's allocator returns unused memory in this thread. It handles forks, and works without it.
 _OPTIONAL_THREAD = "jemalloc_bg_thd"
+_INDEX_BYTES = PROCESS_INDEX.encode()  # as in `os.environb`
 
 
 class Inheritance:
@@ -48,6 +52,8 @@ class Inheritance:
         self._files: list[int] = []
         self._sockets: list[int] = []
         self._folders: list[Any] = []
+        self._kernel_objects: set[str] = set()
+        self._has_read_index = False
         self._unseeded: WeakValueDictionary[int, random.Random] = WeakValueDictionary()
         self._unseeded_numpy: list[Any] = []
 
@@ -56,8 +62,15 @@ class Inheritance:
         """Record the files, sockets, folders and unseeded generators that the import leaves.
 
         `Random.seed` is patched inside the block, because a generator does not reveal later whether
-        it was given a seed.
+        it was given a seed. So is `os.environ`, from which `process_index` also reads.
         """
+        environment_class: Any = type(os.environ)
+        get_variable = environment_class.__getitem__
+
+        def recording_get_variable(environment: object, name: str | bytes) -> object:
+            self._has_read_index |= name == (PROCESS_INDEX if type(name) is str else _INDEX_BYTES)
+            return get_variable(environment, name)
+
         seed = random.Random.seed
 
         def recording_seed(generator: random.Random, a: Any = None, version: int = 2) -> None:
@@ -68,11 +81,15 @@ class Inheritance:
                 self._unseeded.pop(id(generator), None)
 
         marker: list[object] = []
+        earlier_objects = dict(_find_kernel_objects())
+        os.environ.pop(PROCESS_INDEX, None)  # else a copy of the environment would read it
+        environment_class.__getitem__ = recording_get_variable
         random.Random.seed = recording_seed  # type: ignore[method-assign, assignment]
         try:
             yield
         finally:
             random.Random.seed = seed  # type: ignore[method-assign]
+            environment_class.__getitem__ = get_variable
         # `get_objects` omits what the application has frozen, which then includes the marker.
         # Otherwise coord's objects stay frozen, so that the worker keeps sharing their pages.
         if not any(each is marker for each in gc.get_objects()):
@@ -82,6 +99,9 @@ class Inheritance:
             filter(_lacks_seed, _find_instances("numpy.random", "BitGenerator"))
         )
         self._folders = _find_instances("tempfile", "TemporaryDirectory")
+        self._kernel_objects = {
+            kind for identity, kind in _find_kernel_objects() if identity not in earlier_objects
+        }
         for fd in map(int, os.listdir("/proc/self/fd")):
             with suppress(OSError):  # that of the listing itself
                 mode = os.fstat(fd).st_mode
@@ -92,6 +112,8 @@ class Inheritance:
 
     def hazards(self) -> Iterator[str]:
         """Yield a description of each effect of the import that makes forking unsafe."""
+        if self._has_read_index:
+            yield "read its process index, which differs between the children"
         for thread in threading.enumerate():
             if thread is not threading.main_thread():
                 yield f"started the thread {thread.name}, which forks do not inherit"
@@ -99,6 +121,8 @@ class Inheritance:
             yield f"started a native thread ({name}), as OpenMP does, which forks do not inherit"
         for peer in filter(None, map(_peer_of, self._sockets)):
             yield f"connected to {peer}, and forks would share the connection"
+        if self._kernel_objects:
+            yield f"created {' and '.join(sorted(self._kernel_objects))}, which forks would share"
         for fd in self._files:
             path = os.readlink(f"/proc/self/fd/{fd}")
             if fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_RDWR:  # a database, or a scratch file
@@ -131,6 +155,26 @@ class Inheritance:
             )  # with the seed for its `spawn`
         if (numpy_random := sys.modules.get("numpy.random")) is not None:
             numpy_random.seed()  # as Python does for the module `random`
+
+
+def _find_kernel_objects() -> Iterator[tuple[object, str]]:
+    """Yield the identity and a description of each object that a fork would not get a copy of."""
+    for fd in map(int, os.listdir("/proc/self/fd")):
+        with suppress(OSError):  # that of the listing itself
+            target = os.readlink(f"/proc/self/fd/{fd}")
+            if target == "anon_inode:[eventpoll]":
+                yield (fd, target), "an event loop"
+            elif target.startswith("anon_inode:"):  # such as eventfd, timerfd and inotify
+                kind = target.partition(":")[2].strip("[]")
+                yield (fd, target), f"a descriptor of the kind {kind}"
+            elif target.startswith("pipe:"):
+                yield target, "a pipe"  # a copy of a standard stream is not a new pipe
+            elif target.startswith("socket:") and _peer_of(fd, any_type=True) == "":
+                yield target, "a pair of sockets"
+    for mapping in Path("/proc/self/maps").read_bytes().splitlines():
+        addresses, permissions, _, _, inode, *_ = mapping.split()
+        if b"w" in permissions and b"s" in permissions:  # also the locks of multiprocessing
+            yield (addresses, inode), "shared memory"
 
 
 def _threads_after_fork() -> list[str]:
@@ -188,12 +232,12 @@ def _open_again(fd: int) -> int:
     return new_fd
 
 
-def _peer_of(fd: int) -> object:
-    """Return the address at the other end of a stream; a pair of sockets has none."""
+def _peer_of(fd: int, *, any_type: bool = False) -> object:
+    """Return the address at the other end of a stream, or of any socket; "" for a pair of them."""
     was_blocking = os.get_blocking(fd)
     connection = socket.socket(fileno=fd)
     try:
-        return connection.type == socket.SOCK_STREAM and connection.getpeername()
+        return (any_type or connection.type == socket.SOCK_STREAM) and connection.getpeername()
     except OSError:  # it is not connected
         return None
     finally:

@@ -12,7 +12,7 @@ from attrs import define
 
 from coord.process.process_table import Process, find_marked, kill_marked, read_process
 from coord.workers.child.kept_objects import is_kept
-from coord.workers.child_protocol import FromChild, ProgramMark, Spoiled
+from coord.workers.child_protocol import FromChild, ProgramMark, ProgramStarted, Spoiled
 
 _PRUNED_FROM = 64
 
@@ -71,9 +71,15 @@ class StartedPrograms:
                 self._known_max = _PRUNED_FROM + 2 * len(self._known)
             if (process := read_process(pid)) is not None:
                 self._known.append(process)
+                self._report(process)
             if handle is not None and starter is not None:
                 self._starters[handle] = starter
                 self._handles[pid] = handle
+
+    def _report(self, program: Process) -> None:
+        """Tell the worker of a program, because this process is suspended before it is killed."""
+        if self._mark:  # else the attempt has ended meanwhile
+            self._send(ProgramStarted(self._mark, *program.identity))
 
     def find_handle(self, pid: int) -> subprocess.Popen[Any] | None:
         """Return the object through which the job waits for a program, if it still exists."""
@@ -82,7 +88,11 @@ class StartedPrograms:
     def search(self) -> list[Process]:
         """Return all running programs. This reads the system's whole process table."""
         with self._lock:
-            self._known = find_marked({self._mark}, self._known) if self._mark else []
+            identities = {program.identity for program in self._known}
+            self._known = find_marked({self._mark}, identities) if self._mark else []
+            for program in self._known:
+                if program.identity not in identities:
+                    self._report(program)
             return list(self._known)
 
     def list_running(self) -> list[Process]:
@@ -119,7 +129,7 @@ class StartedPrograms:
     def kill(self) -> None:
         """Kill the programs immediately."""
         if self._mark:
-            kill_marked({self._mark}, self._known)
+            kill_marked({self._mark}, [program.identity for program in self._known])
 
     def release(self) -> None:
         """Let the programs belong to the child instead of the attempt."""

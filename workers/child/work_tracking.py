@@ -175,10 +175,13 @@ class WorkTracker:
                 starter.is_library = True
         return starter
 
-    def _start_uvloop_program(self, start: Original, /, *args: Any, **kwargs: Any) -> object:
+    async def _start_uvloop_program(self, start: Original, /, *args: Any, **kwargs: Any) -> object:
         if owner := self._find_owner():
             kwargs["env"] = _add_mark(kwargs.get("env"), owner)
-        return start(*args, **kwargs)
+        transport, protocol = await start(*args, **kwargs)
+        if owner:
+            owner.programs.add(transport.get_pid())
+        return transport, protocol
 
     def _spawn(self, spawn: Original, path: Any, argv: Any, env: Any, /, **kwargs: Any) -> int:
         """Wrap `os.posix_spawn` to mark the program and assign it to the calling attempt."""

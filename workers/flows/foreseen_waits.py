@@ -5,7 +5,7 @@ import builtins
 import functools
 from collections import ChainMap
 from collections.abc import Callable, Iterator, Mapping
-from types import FunctionType
+from types import FunctionType, LazyImportType
 from typing import Any
 
 from coord.workers.flows.loop_syntax import tree_of
@@ -70,7 +70,8 @@ def _evaluate_constant(node: ast.expr | None, namespace: Mapping[str, Any]) -> A
             case ast.Constant(value):
                 return value
             case ast.Name(name):
-                return namespace[name]
+                value = namespace[name]
+                return value.resolve() if type(value) is LazyImportType else value
             case ast.Attribute(owner, name):
                 return getattr(_evaluate_constant(owner, namespace), name)
             case ast.Tuple(items):
@@ -83,5 +84,5 @@ def _evaluate_constant(node: ast.expr | None, namespace: Mapping[str, Any]) -> A
                 return _evaluate_constant(left, namespace) | _evaluate_constant(right, namespace)
             case _:
                 return Any
-    except LookupError, AttributeError, TypeError:
+    except LookupError, AttributeError, TypeError, ImportError:
         return Any

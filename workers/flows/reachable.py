@@ -5,20 +5,40 @@ import functools
 import importlib
 import logging
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from importlib.util import resolve_name
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
+from coord.process.lazy_imports import lazy_target, resolve_global
 from coord.workers.flows.source import LIBRARIES
 from coord.workers.flows.steps import closure_of
 from coord.workers.functions.function import JobType
+from coord.workers.functions.own_modules import OwnModules
 
 log = logging.getLogger("coord.workers")
 
 
-def reachable(roots: Iterable[object], module: str) -> Iterator[FunctionType]:
-    """Yield the root functions, and all application functions that they refer to in turn."""
+def reachable(
+    roots: Iterable[object], module: str, *, loads_libraries: bool = False
+) -> Iterator[FunctionType]:
+    """Yield the root functions, and all application functions that they refer to in turn.
+
+    The lazy imports that these functions use are resolved if they lead to the application's own
+    modules. With `loads_libraries`, all are.
+    """
+    own_modules = OwnModules([module])
+
+    def look_up(namespace: dict[str, Any], name: str) -> object:
+        target = lazy_target(namespace.get(name))
+        if target and not (loads_libraries or target in own_modules):
+            return None
+        try:
+            return resolve_global(namespace, name)
+        except Exception as error:  # noqa: BLE001 - the code may never need this one
+            log.info("cannot import %s ahead of its use: %r", target, error)
+            return None
+
     unvisited = [(root, True) for root in roots]
     seen = dict[int, object]()
     while unvisited:
@@ -31,22 +51,28 @@ def reachable(roots: Iterable[object], module: str) -> Iterator[FunctionType]:
         if type(target) is FunctionType and (
             is_root or _is_application_module(target.__module__, module)
         ):
+            unvisited += [(reference, False) for reference in _find_references(target, look_up)]
             yield target
-            names = {*code.co_names for code in codes_of(target.__code__)}
-            references = [*closure_of(target).values(), *map(target.__globals__.get, names)]
-            references += [sys.modules.get(module_name) for module_name in _find_imports(target)]
-            modules = (
-                reference
-                for reference in references
-                if type(reference) is ModuleType
-                and _is_application_module(reference.__name__, module)
-            )
-            references += [vars(own_module).get(name) for own_module in modules for name in names]
-            unvisited += [(reference, False) for reference in references]
         else:
             cls = target if type(target) is type else type(target)
             if _is_application_module(cls.__module__, module):
                 unvisited += [(member, False) for member in (*vars(cls).values(), *cls.__bases__)]
+
+
+def _find_references(
+    function: FunctionType, look_up: Callable[[dict[str, Any], str], object]
+) -> list[object]:
+    """Return the variables that a function uses, and the attributes that it may use of modules."""
+    names = dict.fromkeys(name for code in codes_of(function.__code__) for name in code.co_names)
+    references = [*closure_of(function).values()]
+    references += [look_up(function.__globals__, name) for name in names]
+    references += [sys.modules.get(module_name) for module_name in _find_imports(function)]
+    searched_modules = set[ModuleType]()
+    for reference in references:  # the list grows, as in `package.module.function`
+        if type(reference) is ModuleType and reference not in searched_modules:
+            searched_modules.add(reference)
+            references += [look_up(vars(reference), name) for name in names]
+    return references
 
 
 def _unwrap(wrapper: Any) -> list[object]:
@@ -64,8 +90,9 @@ def _unwrap(wrapper: Any) -> list[object]:
 def _is_application_module(name: object, module: str) -> bool:
     """Return whether the module `name` is in the package of `module`, or is not a library."""
     path = getattr(sys.modules.get(str(name)), "__file__", None)
-    is_installed = path is None or path.startswith(LIBRARIES)
-    return str(name).partition(".")[0] == module.partition(".")[0] or not is_installed
+    package = str(name).partition(".")[0]
+    is_installed = path is None or path.startswith(LIBRARIES) or package == "coord"
+    return package == module.partition(".")[0] or not is_installed
 
 
 def codes_of(code: CodeType) -> Iterator[CodeType]:
@@ -79,6 +106,8 @@ def codes_of(code: CodeType) -> Iterator[CodeType]:
 def _find_imports(function: FunctionType) -> Iterator[str]:
     """Yield the modules that the `import` statements within a function name."""
     for code in codes_of(function.__code__):
+        if dis.opmap["IMPORT_NAME"] not in code.co_code[::2]:
+            continue  # disassembling is slow
         instructions = [
             instruction
             for instruction in dis.get_instructions(code)
@@ -92,6 +121,17 @@ def _find_imports(function: FunctionType) -> Iterator[str]:
                     yield resolve_name("." * level.argval + instruction.argval, package)
 
 
+@functools.lru_cache(maxsize=1024)
+def resolve_lazy_names(function: Callable[..., object], module: str) -> None:
+    """Run the lazy imports that a durable function can reach.
+
+    A replay skips the steps that would have run them. It still needs their classes, to restore
+    results and errors, and to read the function's `except` clauses.
+    """
+    for _ in reachable([function], module, loads_libraries=True):
+        pass
+
+
 def import_ahead(roots: Iterable[object], module: str) -> bool:
     """Run the `import` statements of reachable functions now; return whether any module was new.
 
@@ -101,7 +141,8 @@ def import_ahead(roots: Iterable[object], module: str) -> bool:
     tried = set[str]()
     initial_module_count = len(sys.modules)
     while True:
-        module_names = {*_find_imports(function) for function in reachable(roots, module)}
+        functions = reachable(roots, module, loads_libraries=True)
+        module_names = {*_find_imports(function) for function in functions}
         if not (missing := sorted(module_names - tried - sys.modules.keys())):
             return len(sys.modules) > initial_module_count
         tried.update(missing)

@@ -7,6 +7,7 @@ Declaring and running:
   task_arguments       reads both stored forms of such a task's arguments
   batch_function       a function that processes many jobs in one call
   name_conflicts       detects job functions of different modules with the same name
+  own_modules          tells the application's modules from libraries, and resolves their imports
   context, log_fields  what a running job can use
   hooks, runnable      code around jobs, and a function ready to run within it
 

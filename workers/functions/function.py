@@ -3,6 +3,7 @@
 import functools
 import inspect
 import os
+import sys
 from collections.abc import Callable, Coroutine
 from types import CodeType
 from typing import (
@@ -10,6 +11,7 @@ from typing import (
     Any,
     Literal,
     Protocol,
+    SupportsIndex,
     Unpack,
     get_args,
 )
@@ -123,6 +125,18 @@ class JobType[**P, R]:
     def __repr__(self) -> str:
         return f"<job {self.name}>"
 
+    def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
+        """Pickle by name, like a function, so that a process pool can call this."""
+        module = sys.modules.get(self.__module__)
+        for name, member in getattr(module, "__dict__", {}).copy().items():
+            if member is self:
+                return str(name)
+            if issubclass(type(member), JobType) and member.signature is self.signature:
+                is_declared = member.default_options is member._declared
+                if is_declared and self.default_options is not self._declared:
+                    return JobType._with_options, (member, self.default_options)
+        return super().__reduce_ex__(protocol)
+
     def options(self, **changes: Unpack[OptionChanges]) -> JobType[P, R]:
         """Return the same job function with some options changed, for one call or for many.
 
@@ -153,6 +167,9 @@ class JobType[**P, R]:
         self._check_queue(options.queue)
         if "limits" in changes and (warn := getattr(self._app, "_warn_of_limits", None)):
             warn(self.name, options.limits)
+        return self._with_options(options)
+
+    def _with_options(self, options: JobOptions) -> JobType[P, R]:
         changed: JobType[P, R] = JobType(
             self._app,
             self.name,

@@ -6,6 +6,6 @@ declaration_warnings         warns of misspelt names in declarations
 worker_relay, relay_threads  the relay of a worker, in a process or on threads
 failed_start                 reports an application that cannot be imported
 reload, until_empty          `--reload` and `--until-empty`
-new_release                  `systemctl reload`
+new_release, release_check   reloads, and whether they have reached the current release
 suspended_replays            wakes suspended jobs after a reload
 """

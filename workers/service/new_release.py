@@ -26,6 +26,7 @@ from coord.client.concurrency.tasks import unless
 from coord.errors import CoordError, MaybeDone, NotDone
 from coord.process.event_log import EventLog
 from coord.workers.errors import AppNotLoaded
+from coord.workers.service.release_check import ReleaseCheck
 
 _CREDENTIALS = struct.Struct("iII")  # process, user and group; see unix(7)
 _KEPT = "the worker keeps its release"
@@ -40,11 +41,27 @@ log = EventLog("workers")
 
 
 class Result(NamedTuple):
-    """Why a reload has failed ("" if it has succeeded), and whether repeating it may help."""
+    """Why a reload has failed ("" if it has succeeded), and whether repeating it may help.
+
+    After a success, `loaded` describes the code; workers of 0.12.0 leave it empty.
+    """
 
     cause: str = ""
     is_temporary: bool = False
     is_postponed: bool = False
+    loaded: str = ""
+
+    def encode(self) -> bytes:
+        """Return a line of JSON. Commands of 0.12.0 read three items, the second after failures."""
+        return _line((self.cause, self.loaded or self.is_temporary, self.is_postponed))
+
+    @classmethod
+    def decode(cls, line: bytes) -> Result:
+        """Read the result of `encode`."""
+        cause, detail, is_postponed = json.loads(line)
+        if isinstance(detail, str):
+            return cls(cause, is_postponed=is_postponed, loaded=detail)
+        return cls(cause, detail, is_postponed)
 
 
 def request_reload(pid: int) -> None:
@@ -74,15 +91,21 @@ def request_reload(pid: int) -> None:
     report_result(answer)
 
 
-def report_result(answer: bytes, worker: str = "the worker") -> bool:
-    """Tell whether a worker's answer says that it has reloaded; errors as for `request_reload`."""
-    result = Result(*json.loads(answer))
+def report_result(answer: bytes, worker: str = "the worker") -> str:
+    """Return what a worker has reloaded, as a text; "" if it has postponed the reload.
+
+    The errors are those of `request_reload`.
+    """
+    result = Result.decode(answer)
     if result.cause:
         error_type = NotDone if result.is_temporary else click.UsageError
         raise error_type(f"{worker} keeps its release: {result.cause}")
     if result.is_postponed:
         click.echo(_POSTPONED, err=True)
-    return not result.is_postponed
+        return ""
+    if not result.loaded:
+        return "reloaded; this worker's version of coord does not report from which folder"
+    return f"reloaded from {result.loaded}"
 
 
 class Reloader:
@@ -92,6 +115,7 @@ class Reloader:
         self,
         folder: str | None,
         switch: Switch,
+        check: ReleaseCheck,
         on_switched: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         """Prepare to reload.
@@ -100,12 +124,14 @@ class Reloader:
             folder: the path of the application, which may lead to another folder at each reload.
             switch: switches to the release in the current folder, or raises an error. It calls its
                 argument if it has to wait for a long job.
+            check: tells whether the switch has reached the current release.
             on_switched: is awaited before success is reported. The switch is then final, even if
                 a later reload cancels this call.
         """
         self._on_switched = on_switched
         self._folder = folder
         self._switch = switch
+        self._check = check
         self._lock = asyncio.Lock()
         self._tasks: set[asyncio.Task[Result]] = set()
 
@@ -161,14 +187,17 @@ class Reloader:
             else:
                 result = task.result() if task.done() else Result(is_postponed=True)
             try:
-                await answer(_line(result))
+                await answer(result.encode())
             except CoordError as error:
                 log.warning("cannot report the result of the reload", cause=str(error))
 
-    def start(self, postponed: asyncio.Event | None = None) -> asyncio.Task[Result]:
+    def start(
+        self, postponed: asyncio.Event | None = None, *, is_folder_confirmed: bool = False
+    ) -> asyncio.Task[Result]:
         """Start a reload; `postponed` is set if it has to wait for a long job."""
         self._cancel()
-        task = asyncio.create_task(self._reload(postponed or asyncio.Event()), name="reload")
+        reload = self._reload(postponed or asyncio.Event(), is_folder_confirmed)
+        task = asyncio.create_task(reload, name="reload")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
@@ -187,20 +216,20 @@ class Reloader:
             folder = json.loads(await reader.readline())
             if self._folder is None and folder != os.readlink("/proc/self/cwd"):
                 advice = "Set PWD in its unit to the WorkingDirectory, and restart it"
-                writer.write(_line(Result(f"the worker runs in another folder. {advice}")))
+                writer.write(Result(f"the worker runs in another folder. {advice}").encode())
                 return
             has_answer = asyncio.Event()
-            task = self.start(postponed=has_answer)
+            task = self.start(postponed=has_answer, is_folder_confirmed=True)
             task.add_done_callback(lambda _: has_answer.set())
             await unless(reader.read(), has_answer.wait(), None)
             if not has_answer.is_set():  # the command has failed, so the reload must not happen
                 task.cancel()
             elif not task.done():
-                writer.write(_line(Result(is_postponed=True)))
+                writer.write(Result(is_postponed=True).encode())
             elif not task.cancelled():
-                writer.write(_line(task.result()))
+                writer.write(task.result().encode())
 
-    async def _reload(self, postponed: asyncio.Event) -> Result:
+    async def _reload(self, postponed: asyncio.Event, is_folder_confirmed: bool) -> Result:
         def on_postponed() -> None:
             log.info(_POSTPONED)
             postponed.set()
@@ -214,8 +243,12 @@ class Reloader:
                 return Result(str(error), is_temporary=isinstance(error, CoordError))
             if self._on_switched is not None:
                 await self._on_switched()
-            log.info("the new release is running")
-            return Result()
+            loaded, problem = self._check.judge(is_folder_confirmed=is_folder_confirmed)
+            if problem:
+                log.error(_KEPT, cause=problem)
+                return Result(problem)
+            log.info("the new release is running", loaded_from=loaded)
+            return Result(loaded=loaded)
 
     async def _switch_in_folder(self, on_postponed: Callable[[], None]) -> None:
         previous = os.open(os.curdir, getattr(os, "O_PATH", os.O_RDONLY))

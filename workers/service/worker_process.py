@@ -34,6 +34,7 @@ from coord.workers.service.declaration_keeper import (
 from coord.workers.service.declaration_warnings import warn_of_declarations
 from coord.workers.service.failed_start import remember_space
 from coord.workers.service.new_release import Reloader
+from coord.workers.service.release_check import ReleaseCheck
 from coord.workers.service.reload import call_on_change, source_folders, times
 from coord.workers.service.suspended_replays import replay_after_reloads
 from coord.workers.service.until_empty import end_when_empty
@@ -105,7 +106,8 @@ async def serve(
         is_unchanged = connection == own and settings.queues == given_queues
         client, worker = early if early and is_unchanged else await connect(connection)
         queues = ", ".join(settings.queues)
-        work = f"{settings.crew.slots} slots for {queues}" if queues else "only the steward"
+        slots = "1 slot" if settings.crew.slots == 1 else f"{settings.crew.slots} slots"
+        work = f"{slots} for {queues}" if queues else "only the steward"
         cluster = connection.endpoints or own_store()
         worker_log.msg(log_line(f"worker {settings.name}: {work}, on {cluster}"))
         _rarely_collect()
@@ -133,7 +135,8 @@ async def serve(
             declared = set(pool.application.queues.values()) if takes_declared_queues else ()
             await worker.follow_release(sorted(filter(may_serve, declared)))
 
-        reloader = Reloader(supervisor.folder, switch, follow_release)
+        check = ReleaseCheck(lambda: pool.application.code, knows_path=bool(supervisor.folder))
+        reloader = Reloader(supervisor.folder, switch, check, follow_release)
         stop = partial(shutdown.request, Urgency.STOP)
         listening = reloader.listening(is_service=supervisor.is_present, stop=stop)
         await stack.enter_async_context(listening)

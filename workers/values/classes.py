@@ -22,6 +22,7 @@ from zoneinfo import ZoneInfo
 import attrs
 import msgspec
 
+from coord.process.lazy_imports import is_imported
 from coord.workers.values import http_values
 from coord.workers.values.annotation_forms import UNIONS
 from coord.workers.values.former_classes import present_name
@@ -109,12 +110,13 @@ def find_class(
 
     `likely` has the classes that the caller expects, such as those of an annotation. If the class
     has moved to another module, return the class of the same name among `likely`, or else the only
-    loaded class of that name. With `may_import`, a loaded package may load one of its modules.
+    loaded class of that name. With `may_import`, a package that the code has imported, even lazily,
+    may load one of its modules.
     """
     matching_class: object = next((cls for cls in likely if qualified_name(cls) == name), None)
     module = name.partition(":")[0]
-    is_in_loaded_package = module.partition(".")[0] in sys.modules and "__" not in module
-    if may_import and is_in_loaded_package and not matching_class and module not in sys.modules:
+    is_missing = not matching_class and module not in sys.modules and "__" not in module
+    if may_import and is_missing and is_imported(module.partition(".")[0]):
         with suppress(ImportError):  # libraries load their parts on first use
             importlib.import_module(module)
     matching_class = matching_class or find_loaded(name)

@@ -116,8 +116,8 @@ class PoolSettings(_PoolSettingsAliases):
             1,024. With "auto", there is one at first. More start while jobs wait for them, up to
             one per slot, or one per CPU above 1,024 slots, and end after five idle minutes. 0 means
             "auto" if the application has async or thread jobs, and otherwise that maximum.
-        child_memory_bytes_kill: a child whose resident memory exceeds this while a job runs is
-            killed, and the attempt fails; 0 for never.
+        child_memory_bytes_kill: a child is killed if it and its programs use more resident memory
+            than this while a job runs. The attempt then fails; 0 for never.
         job_log_bytes: how much of the end of an attempt's output is kept, 1 KiB to 256 KiB.
         overlap_hooks: in a reload, enter the new `around_process` hooks before
             the old child exits. The hooks must not need a fixed port, lock or device.

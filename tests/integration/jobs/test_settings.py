@@ -82,7 +82,7 @@ def test_a_worker_runs_from_a_file(tmp_path: Path) -> None:
             f'endpoints = "{cluster.endpoints}"\n'
         )
         with running(tmp_path, "worker", "start", COORD_WORKER_CONFIG="coord.toml") as log:
-            until(lambda: "worker w1: 1 slots for" in log.read_text(), log.read_text)
+            until(lambda: "worker w1: 1 slot for" in log.read_text(), log.read_text)
         told = log.read_text()
     assert "coord: settings from coord.toml, COORD_WORKER_CONFIG" in told
-    assert "worker w1: 1 slots for mail, post" in told
+    assert "worker w1: 1 slot for mail, post" in told

@@ -1,6 +1,7 @@
 """A reload switches to the release on disk only if a child of that release starts."""
 
 import asyncio
+import json
 import os
 import re
 import sys
@@ -15,7 +16,9 @@ import pytest
 from coord.errors import NotDone, Unavailable
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import Job, JobStore
-from coord.workers.service.new_release import Reloader, request_reload
+from coord.workers.child_protocol import LoadedCode
+from coord.workers.service.new_release import Reloader, Result, request_reload
+from coord.workers.service.release_check import ReleaseCheck
 from coord.workers.testing.running_worker import ended, result, working
 from coord.workers.worker.children import child_pool, reloads
 from tests.waiting import until_async
@@ -58,7 +61,12 @@ def deploy(link, name, hook, kind, more=""):
 
 def accepting_reloads(worker, link, prepare):
     pool = worker._pool
-    return Reloader(str(link), partial(pool.reload, prepare)).listening()
+    check = ReleaseCheck(lambda: pool.application.code, knows_path=True)
+    return Reloader(str(link), partial(pool.reload, prepare), check).listening()
+
+
+def without_code():
+    return ReleaseCheck(LoadedCode, knows_path=True)
 
 
 async def reload():
@@ -193,7 +201,7 @@ async def test_children_stay_until_a_deleted_folder_is_replaced(tmp_path, monkey
     folder.mkdir()
     monkeypatch.chdir(folder)
     switch = AsyncMock()
-    reloader = Reloader(str(folder), switch)
+    reloader = Reloader(str(folder), switch, without_code())
     folder.rmdir()
     assert "No such file" in (await reloader.start()).cause
     folder.mkdir()
@@ -204,7 +212,7 @@ async def test_children_stay_until_a_deleted_folder_is_replaced(tmp_path, monkey
 @in_loop
 async def test_a_later_reload_cancels_one_that_hangs():
     switches = [AsyncMock(), asyncio.Event().wait]
-    reloader = Reloader(None, lambda _: switches.pop()())
+    reloader = Reloader(None, lambda _: switches.pop()(), without_code())
     hanging = reloader.start()
     await until_async(lambda: len(switches) == 1)
     assert not (await reloader.start()).cause
@@ -222,8 +230,63 @@ def test_the_unit_tells_the_worker_the_path_of_its_folder():
 async def test_a_worker_that_would_stay_in_another_folder_is_not_reloaded(tmp_path, monkeypatch):
     with pytest.raises(click.UsageError, match="does not accept reloads"):
         await reload()
-    async with Reloader(None, AsyncMock()).listening():
+    async with Reloader(None, AsyncMock(), without_code()).listening():
         await reload()
         monkeypatch.setattr(os, "getcwd", lambda: str(tmp_path))
         with pytest.raises(click.UsageError, match="runs in another folder"):
             await reload()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("preload", [False, True])
+@in_loop
+async def test_without_pwd_only_changed_code_counts_as_reloaded(tmp_path, monkeypatch, preload):
+    link = tmp_path / "app"
+    deploy(link, "one", "", "def")
+    monkeypatch.chdir(link)
+    store = JobStore(LocalCluster().client())
+    async with working(store.client, "shop:app", crew={"preload": preload}) as worker:
+        assert result(await ended(store, Job("release"))) == "one"
+        pool = worker._pool
+        check = ReleaseCheck(lambda: pool.application.code, knows_path=False)
+        reloader = Reloader(None, partial(pool.reload, AsyncMock()), check)
+        deploy(link, "two", "", "def")
+        assert re.search(r"unchanged code from \S+/one,.* PWD", (await reloader.start()).cause)
+        (tmp_path / "one/shop.py").write_text(SOURCE.format(name="edited", hook="", kind="def"))
+        assert await reloader.start() == Result(loaded=str(tmp_path.resolve() / "one"))
+        assert result(await ended(store, Job("release"))) == "edited"
+
+
+@pytest.mark.parametrize(
+    ("knows_path", "is_confirmed", "now_in", "imported_from", "problem"),
+    [
+        (True, False, "new", "new/src", ""),
+        (True, False, "old", "old", ""),
+        (True, False, "new", "old/.venv", "Make PYTHONPATH or the virtual environment follow"),
+        (False, False, "old", "old", "Set the environment variable PWD"),
+        (False, True, "old", "old", ""),
+        (False, False, "old", "elsewhere", ""),
+    ],
+)
+def test_unchanged_code_is_accepted_only_where_no_link_can_hide_a_release(
+    tmp_path, monkeypatch, knows_path, is_confirmed, now_in, imported_from, problem
+):
+    for name in ("old", "new"):
+        (tmp_path / name).mkdir()
+    monkeypatch.chdir(tmp_path / "old")
+    folder = tmp_path.resolve() / imported_from
+    check = ReleaseCheck(lambda: LoadedCode(bytes(folder), b"same"), knows_path=knows_path)
+    monkeypatch.chdir(tmp_path / now_in)
+    reloaded = check.judge(is_folder_confirmed=is_confirmed)
+    assert reloaded.description == f"{folder}; no imported file there has changed"
+    assert problem in reloaded.problem
+    assert bool(problem) == bool(reloaded.problem)
+
+
+@pytest.mark.parametrize(
+    "sent", [Result(), Result("why", True), Result(is_postponed=True), Result(loaded="/srv/2")]
+)
+def test_a_result_keeps_the_three_items_that_the_previous_release_reads(sent):
+    cause, _, is_postponed = json.loads(sent.encode())
+    assert (cause, is_postponed) == (sent.cause, sent.is_postponed)
+    assert Result.decode(sent.encode()) == sent

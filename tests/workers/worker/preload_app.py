@@ -4,6 +4,8 @@ import asyncio
 import contextlib
 import ctypes
 import gc
+import mmap
+import multiprocessing
 import os
 import random
 import signal
@@ -12,7 +14,7 @@ import sqlite3
 import tempfile
 import threading
 
-from coord.workers import App
+from coord.workers import App, process_index
 
 app = App()
 all_there = asyncio.Barrier(2_000)
@@ -36,6 +38,23 @@ elif os.environ.get("AT_IMPORT") == "allocator":  # the thread that pyarrow star
     thread = ctypes.c_ulong()
     libc.pthread_create(ctypes.byref(thread), None, libc.pause, None)
     libc.pthread_setname_np(thread, b"jemalloc_bg_thd")
+LEFT_BEHIND = {
+    "index": process_index,
+    "index variable": lambda: os.getenv("COORD_PROCESS_INDEX", "0"),
+    "loop": asyncio.new_event_loop,
+    "pipe": os.pipe,
+    "sockets": lambda: socket.socketpair(type=socket.SOCK_DGRAM),
+    "eventfd": lambda: os.eventfd(0),
+    "mapping": lambda: mmap.mmap(-1, 4096),
+    "lock": lambda: multiprocessing.get_context("fork").Lock(),
+    "harmless": lambda: (
+        asyncio.run(asyncio.sleep(0)),
+        dict(os.environ),
+        os.dup(2),
+        socket.socket(type=socket.SOCK_DGRAM),
+        mmap.mmap(os.open(__file__, os.O_RDONLY), 0, access=mmap.ACCESS_READ),
+    ),
+}.get(os.environ.get("AT_IMPORT", ""), tuple)()
 with contextlib.suppress(KeyError, FileNotFoundError):
     os.unlink(os.environ["KILLED_ONCE_IF"])
     os.kill(IMPORTED_IN, signal.SIGKILL)

@@ -98,6 +98,14 @@ async def test_forks_have_their_own_file_positions_and_random_numbers(store):
         ("folder", "scratch"),
         ("frozen folder", "scratch"),
         ("native", "native thread"),
+        ("index", "process index"),
+        ("index variable", "process index"),
+        ("loop", "an event loop"),
+        ("pipe", "a pipe"),
+        ("sockets", "a pair of sockets"),
+        ("eventfd", "eventfd"),
+        ("mapping", "shared memory"),
+        ("lock", "shared memory"),
     ],
 )
 @in_loop
@@ -113,6 +121,14 @@ async def test_an_application_that_cannot_be_forked_is_imported(
         imported_in, ran_in, _ = await origin(store)
     assert imported_in == ran_in
     assert [named in call.kwargs["cause"] for call in log.calls] == [True]
+
+
+@in_loop
+async def test_what_an_import_has_closed_or_only_reads_does_not_prevent_forks(store, monkeypatch):
+    monkeypatch.setenv("AT_IMPORT", "harmless")
+    async with working(store.client, APP, crew=PRELOAD):
+        imported_in, ran_in, _ = await origin(store)
+    assert imported_in != ran_in
 
 
 @in_loop

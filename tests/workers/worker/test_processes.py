@@ -130,7 +130,7 @@ def test_a_worker_runs_enqueued_jobs_and_prints_a_summary_at_shutdown(shop: Shop
     told_of = result(outcome)
     assert isinstance(told_of, dict)
     assert told_of["number"] == 8
-    assert "worker w: 1 done; returned nothing" in told
+    assert "worker w has stopped. Jobs: 1 done\n" in told
     assert worker.returncode == 0
 
 
@@ -147,7 +147,7 @@ def test_a_stopping_worker_lets_a_job_finish_within_the_grace_period(
     pipe.write_text("written late")
     _, told = worker.communicate(timeout=20)
     assert result(shop.ending(item)) == "written late"
-    assert "1 done; returned nothing" in told
+    assert "Jobs: 1 done\n" in told
 
 
 def fill(pipe: int) -> None:
@@ -188,7 +188,7 @@ def test_a_second_signal_hands_back_at_once_and_names_it(shop: Shop, tmp_path: P
     worker.terminate()
     worker.send_signal(signal.SIGQUIT)
     _, told = worker.communicate(timeout=20)
-    assert f"0 done; returned default:{item}" in told
+    assert f"0 done; returned to the queue: default:{item}" in told
     assert shop.wait("queue/default/ready/").claims == 0
     assert not runs(int((tmp_path / "pid").read_text()))
 

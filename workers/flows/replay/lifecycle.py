@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from coord.recipes.parts.timer import Timer
 from coord.workers.flows.errors import Suspended
 from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, Write
+from coord.workers.flows.reachable import resolve_lazy_names
 from coord.workers.flows.records import (
     SUSPENDED,
     UNDOING,
@@ -77,6 +78,8 @@ class Replay:
         *,
         is_dry: bool = False,
     ) -> None:
+        if declared.function is not None:
+            resolve_lazy_names(declared.function, declared.module)
         self._timer = timer
         self._exit: Exit | None = None
         self.run = run = Run(link, declared, timer, log, tasks, is_dry=is_dry)

@@ -15,5 +15,6 @@ failure_streaks, recycler        replace a child in which a function keeps faili
 successor                        starts a new shared child before the old one is killed
 leftover_policy, leftover_watch  limit the wait for the work that an attempt has left running
 owned_programs                   ends the programs of a child's unfinished attempts
+memory_watch                     kills a child that uses too much memory with its programs
 loop_watch                       decides what to do about a blocked event loop
 """

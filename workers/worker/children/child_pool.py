@@ -27,7 +27,6 @@ from attrs import evolve
 
 from coord.process.event_log import EventLog
 from coord.process.mark_guard import MarkGuard
-from coord.process.usage import resident_bytes
 from coord.recipes.parts.timer import Timer
 from coord.workers.child_protocol import (
     Configure,
@@ -55,6 +54,7 @@ from coord.workers.worker.children.demand import Demand
 from coord.workers.worker.children.edit_gate import EditGate
 from coord.workers.worker.children.hook_reports import HookReports
 from coord.workers.worker.children.launcher import Launcher
+from coord.workers.worker.children.memory_watch import MemoryWatch
 from coord.workers.worker.children.placement import STUCK_S, Placement, is_used_up, place
 from coord.workers.worker.children.recycler import Recycler
 from coord.workers.worker.children.reloads import RELOADED, Reloads
@@ -146,6 +146,7 @@ class ChildPool:
         self._is_started = False
         self._load_error = ""
         self._memory_warning = ""
+        self._memory_watch = MemoryWatch(settings.child_memory_bytes_kill)
         self._recycler = Recycler(self, self.launcher, settings)
         self._successor = Successor(self, self.launcher, settings)
         self._loop_time: Callable[[], float] = lambda: 0.0  # other threads have no loop to ask
@@ -485,18 +486,7 @@ class ChildPool:
 
     def watch_memory(self) -> None:
         """Kill children with jobs that have outgrown their limit; call this often."""
-        limit_bytes = self._settings.child_memory_bytes_kill
-        for child in list(self._children) if limit_bytes else ():
-            if (
-                child.assigned
-                and child.pid
-                and (used_bytes := resident_bytes(child.pid)) > limit_bytes
-            ):
-                child.is_overgrown = True
-                child.kill(
-                    f"the process used {used_bytes >> 20} MiB of memory; "
-                    f"limit: {limit_bytes >> 20} MiB"
-                )
+        self._memory_watch.check(self._children)
 
     def ask_for_stacks(self) -> None:
         """Have every child write the stacks of its threads to standard error."""

@@ -20,7 +20,7 @@ from coord.process.echo import Echo
 from coord.process.event_log import EventLog
 from coord.process.mark_guard import MarkGuard
 from coord.process.parent_death import Guard
-from coord.process.process_table import is_cleaning_up
+from coord.process.process_table import Process, ProcessTable, is_cleaning_up
 from coord.process.terminal import escaped_for
 from coord.workers.child_protocol import (
     PROCESS_INDEX,
@@ -43,6 +43,7 @@ from coord.workers.child_protocol import (
     Probe,
     Probed,
     ProgramMark,
+    ProgramStarted,
     ProgressReport,
     Recalled,
     RequestStack,
@@ -380,6 +381,10 @@ class ChildProcess(asyncio.SubprocessProtocol):
 
         kill_when_done()
 
+    def find_programs(self, table: ProcessTable) -> list[Process]:
+        """Return the programs that `kill` would end together with the child."""
+        return [] if self.pid is None else self._programs.find(table, self.pid)
+
     def _signal_group(self, pid: int, number: int) -> None:
         """Signal the processes started by its jobs, whether the child itself is alive or not."""
         # None is left, or the group does not exist yet; macOS refuses one that has only zombies.
@@ -546,6 +551,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self._on_lingering(message)
         elif isinstance(message, ProgramMark):
             self._programs.update(message.mark, is_owned=message.is_owned)
+        elif isinstance(message, ProgramStarted):
+            program = (message.pid, message.started)
+            self._programs.update(message.mark, is_owned=True, program=program)
         elif isinstance(message, Spoiled) and message.is_requested:
             self.is_spoiled = True
         elif isinstance(message, Spoiled):

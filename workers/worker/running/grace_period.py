@@ -29,7 +29,7 @@ async def wait_for_jobs(
     their cleanup. It spares jobs that cannot run again. The urgency can rise meanwhile.
     """
     if shutdown.urgency is Urgency.DRAIN:
-        _log_running("told to drain", pool, settings.name, for_s="as long as they take")
+        _log_running("draining: running jobs can finish", pool, settings.name)
     await first_of(
         all_ended, shutdown.at_least(Urgency.NOW), _run_grace_period(shutdown, pool, settings)
     )
@@ -39,7 +39,7 @@ async def _run_grace_period(shutdown: Shutdown, pool: ChildPool, settings: Worke
     """Wait for a stop request and the grace period, then interrupt the remaining jobs."""
     await shutdown.at_least(Urgency.STOP)
     if shutdown.urgency is Urgency.STOP:
-        _log_running("told to stop", pool, settings.name, for_s=float(settings.grace_s))
+        _log_running("stopping", pool, settings.name, grace_s=float(settings.grace_s))
     pool.stopper.announce_stop()
     await asyncio.sleep(settings.grace_s)
     if not pool.assigned:
@@ -75,11 +75,9 @@ async def _wait_for_spared(pool: ChildPool, spared: set[HeldJob], worker: str) -
         await asyncio.sleep(CHECK_S)
 
 
-def _log_running(event: str, pool: ChildPool, worker: str, for_s: float | str) -> None:
+def _log_running(event: str, pool: ChildPool, worker: str, **fields: float) -> None:
     running = pool.assigned
-    log.info(
-        event, worker=worker, running=len(running), may_go_on_s=for_s, jobs=_format_jobs(running)
-    )
+    log.info(event, worker=worker, running=len(running), **fields, jobs=_format_jobs(running))
 
 
 def _format_jobs(jobs: Sequence[HeldJob]) -> str:

@@ -163,6 +163,7 @@ async def reload(store: JobStore, names: Sequence[str], wait_ms: int) -> None:
 
     The workers reload one after the other, as after SIGHUP. Running jobs finish with the old code.
     If the new code does not start, that worker keeps its release, and the command fails.
+    The command prints the folder from which each worker has imported the application.
 
     \b
     Example:
@@ -177,8 +178,8 @@ async def reload(store: JobStore, names: Sequence[str], wait_ms: int) -> None:
             detail = f"worker {name} has not answered within {wait_ms / 1000:g} s; see its log"
             raise MaybeDone(detail, ErrorCode.TIMED_OUT) from None
         await store.activity.record("reload", "worker", name)
-        if report_result(answer, f"worker {name}"):
-            click.echo(f"{name}: reloaded")
+        if outcome := report_result(answer, f"worker {name}"):
+            click.echo(f"{name}: {outcome}")
 
 
 @worker.command(name="resize")

@@ -184,8 +184,9 @@ def _summary(name: str, tally: WorkerCounters) -> str:
     summary = ", ".join(
         f"{count} {what}" for what, count in counts.items() if count or what == "done"
     )
-    back = ", ".join(tally.handed_back) or "nothing"
-    return f"worker {name}: {summary}; returned {back}"
+    if tally.handed_back:
+        summary += f"; returned to the queue: {', '.join(tally.handed_back)}"
+    return f"worker {name} has stopped. Jobs: {summary}"
 
 
 def _hard_memory(limit_bytes: int) -> int:

@@ -243,7 +243,8 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "--child-memory-kill",
     type=_Size(),
     default="0",
-    help="Kill a child process whose resident memory exceeds this while a job runs, such as 2G.",
+    help="Kill a child process if it and its programs use more memory than this during a job,"
+    " such as 2G.",
 )
 @click.option(
     "--queue-slots",

@@ -96,6 +96,19 @@ async def test_a_cancelled_step_ends_before_it_is_repeated_or_undone(store, path
             assert result(outcome) is False
 
 
+def test_the_guard_knows_a_program_without_the_mark_by_its_id(path):
+    path.touch()
+    with subprocess.Popen(command(path), env={}) as program:
+        until(lambda: is_working(path))
+        worker = (
+            "import os; from coord.process import mark_guard, process_table;"
+            f" program = process_table.read_process({program.pid}).identity;"
+            " mark_guard.MarkGuard().update('mark', is_guarded=True, program=program); os._exit(1)"
+        )
+        subprocess.run([sys.executable, "-c", worker], check=False)
+        assert program.wait(TIMEOUT_S) == -9
+
+
 def test_the_guard_kills_owned_programs_when_its_worker_dies(path):
     worker = (
         "import os; from coord.process.mark_guard import MarkGuard; guard = MarkGuard();"

@@ -196,7 +196,8 @@ def test_a_command_and_a_signal_reload_a_worker_without_a_service_manager(site):
     worker = site.start("--name", "box")
     site.run_job()
     site.write("weekly")
-    assert (reload().stdout, site.schedules()) == ("box: reloaded\n", ["weekly"])
+    assert reload().stdout == f"box: reloaded from {site.folder.resolve()}\n"
+    assert site.schedules() == ["weekly"]
     site.write("monthly")
     worker.send_signal(signal.SIGHUP)
     until(lambda: site.schedules() == ["monthly"], site.log)

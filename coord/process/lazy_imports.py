@@ -1,0 +1,34 @@
+"""Finds and resolves the lazy imports in a module's global variables.
+
+Python resolves a lazy import when code uses its name. Reading the module's dictionary instead gives
+a placeholder, so code that inspects other modules has to resolve it explicitly.
+"""
+
+import sys
+from types import LazyImportType
+from typing import Any
+
+
+def lazy_target(value: object) -> str:
+    """Return the absolute dotted name that a placeholder will import; "" for any other value."""
+    # Only the representation has that name: <lazy_import 'package.module.attribute'>.
+    return repr(value).split("'")[1] if type(value) is LazyImportType else ""
+
+
+def resolve_global(namespace: dict[str, Any], name: str) -> Any:
+    """Return a global variable, or None. Like any use of the name, this runs its lazy import.
+
+    Raises:
+        Exception: whatever the import raises. The variable then stays lazy.
+    """
+    value = namespace.get(name)
+    if type(value) is LazyImportType:
+        value = namespace[name] = value.resolve()
+    return value
+
+
+def is_imported(package: str) -> bool:
+    """Return whether any code has imported a top-level module or package, even if only lazily."""
+    return package in sys.modules or any(
+        name.partition(".")[0] == package for name in sys.lazy_modules.copy()
+    )
