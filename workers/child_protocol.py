@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
 from enum import IntEnum
-from typing import Protocol
+from typing import Literal, Protocol
 
 import msgspec
 
@@ -305,6 +305,13 @@ class Started(msgspec.Struct, frozen=True, array_like=True, tag=40):
     """A rate-limited job's function is being called now."""
 
     run: int
+
+
+class RunRead(msgspec.Struct, frozen=True, array_like=True, tag=97):
+    """A job has read the day or the interval of a run that has merged several days."""
+
+    run: int
+    part: Literal["day", "interval"]
 
 
 class Waiting(msgspec.Struct, frozen=True, array_like=True, tag=55):
@@ -626,6 +633,7 @@ ToChild = (
 Outcome = Finished | Failed | Snoozed | Stopped
 JobEvent = (
     Started
+    | RunRead
     | Waiting
     | ProgressReport
     | Checkpoint

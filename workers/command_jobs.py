@@ -20,6 +20,7 @@ from typing import Any, TextIO
 from coord.workers.app.app import App
 from coord.workers.functions.context import Context, Misfit, NoRetry, Skip
 from coord.workers.functions.function import JobType
+from coord.workers.jobs.run_info import local_time
 
 ALLOW_VARIABLE = "COORD_ALLOW_COMMANDS"
 SKIP_STATUS = 99
@@ -144,7 +145,10 @@ def _build_environment(ctx: Context) -> dict[str, str]:
         raise NoRetry(f"{refusal}. A command always reads ctx.key, for COORD_JOB_KEY") from None
     environment = {**os.environ, "COORD_JOB_ID": str(ctx.id), "COORD_JOB_KEY": key}
     if ctx.has_run:
-        start, end = ctx.run.interval
+        run = ctx.run
+        # Nobody can tell which variable a program reads. Reporting the earlier days of a late run
+        # is safer than taking them for processed, so this does not count as reading the interval.
+        start, end = local_time(run.previous_unix_ms, run.zone), run.due
         environment["COORD_RUN_DAY"] = end.date().isoformat()
         environment |= {"COORD_RUN_START": start.isoformat(), "COORD_RUN_END": end.isoformat()}
         environment |= {

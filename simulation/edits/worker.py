@@ -198,6 +198,9 @@ class MemoryWorker:
         if unix_ms > self.now_unix_ms():
             await asyncio.Future()
 
+    def note_run_read(self, part: str) -> None:
+        """Do nothing, as there are no schedules."""
+
     def add_data_version(self, fingerprint: bytes) -> None:
         """Do nothing, as durable functions have no data versions."""
 

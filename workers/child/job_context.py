@@ -28,6 +28,7 @@ from coord.workers.child_protocol import (
     PageChunk,
     ProgressReport,
     RunJob,
+    RunRead,
     SpawnPage,
     Started,
     Tail,
@@ -48,6 +49,7 @@ from coord.workers.jobs.job import (
 from coord.workers.jobs.lifecycle import unanswered
 from coord.workers.jobs.lifecycle.durable import origins_under
 from coord.workers.jobs.lifecycle.run_jobs import run_key_of
+from coord.workers.jobs.run_info import RunPart
 from coord.workers.pipelines.spawns import joined
 
 REPORTS_APART_S = 0.02  # minimum interval; of more frequent reports only the last is sent
@@ -56,7 +58,17 @@ _data_version_lock = threading.Lock()  # the threads of a job must not lose each
 _spawned_lock = threading.Lock()  # likewise for their jobs
 
 Send = Callable[
-    [Started | Waiting | ProgressReport | Checkpoint | FromFlow | PageChunk | SpawnPage | Outcome],
+    [
+        Started
+        | RunRead
+        | Waiting
+        | ProgressReport
+        | Checkpoint
+        | FromFlow
+        | PageChunk
+        | SpawnPage
+        | Outcome
+    ],
     None,
 ]
 
@@ -213,6 +225,7 @@ class JobContext:
     is_called_off = is_overdue = False
     cancel_reason = ""
     data_version = b""
+    _run_reads: frozenset[RunPart] = frozenset()
     has_read_key = False
     has_used_key = False
     result_note = ""
@@ -289,6 +302,12 @@ class JobContext:
                 self._send(Checkpoint(self._run, stored))
         else:
             self._send(Checkpoint(self._run, stored))
+
+    def note_run_read(self, part: RunPart) -> None:
+        """Tell the worker immediately, because a later attempt may not read the run again."""
+        if part not in self._run_reads and not self._is_closed:
+            self._run_reads |= {part}
+            self._send(RunRead(self._run, part))
 
     def add_data_version(self, fingerprint: bytes) -> None:
         """Add a part to the data version that a successful attempt reports."""

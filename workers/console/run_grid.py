@@ -25,11 +25,12 @@ from coord.workers.pipelines.run import (
     is_skipped_as_unchanged,
 )
 from coord.workers.pipelines.spec import Stage
-from coord.workers.schedules.manual_runs.lookup import timeline_of
+from coord.workers.schedules.edits.occurrence_status import read_series
 from coord.workers.schedules.manual_runs.skipped_intervals import find_skipped_intervals
 from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.scheduler.runs import RunRecord, read_firings, read_runs
+from coord.workers.schedules.scheduler.runs import RunRecord, read_runs
 from coord.workers.timetable.days import Day
+from coord.workers.timetable.ledger import Fate
 
 DUE_TIMES_CHECKED = 48  # scheduled times per day that are checked for a missing run
 RUNS_CHECKED = 400  # recent runs that are checked for outdated or incomplete input
@@ -73,17 +74,12 @@ async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -
 
     Only the last run for each scheduled time counts. A cell shows the worst outcome of its day.
     """
-    store = console.schedules
     now_unix_ms = console.schedules.timer.now_unix_ms()
-    started_runs = await read_firings(store.client, store.places, schedule.name)
-    history = await store.history(schedule.name)
-    timeline = timeline_of(schedule, history, started_runs)
-    skipped = find_skipped_intervals(
-        schedule, history, started_runs, days[0].after_unix_ms, now_unix_ms
-    )
+    series = await read_series(console.jobs.job_space, schedule, all_runs=True)
+    skipped = find_skipped_intervals(series, days[0].after_unix_ms, now_unix_ms)
     latest_by_time = {
         fired.firing.due_unix_ms: fired
-        for fired in started_runs
+        for fired in series.firings
         if days[0].after_unix_ms < fired.firing.due_unix_ms <= days[-1].until_unix_ms
     }
     runs = await read_runs(console.jobs.job_space, schedule, list(latest_by_time.values()))
@@ -99,11 +95,12 @@ async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -
     for day in days:
         day_runs = [run for run in runs if day.after_unix_ms < run.due_unix_ms <= day.until_unix_ms]
         until_unix_ms = min(day.until_unix_ms, now_unix_ms)
-        scheduled_times = timeline.interval_starts(
+        scheduled_times = series.timeline.interval_starts(
             day.after_unix_ms, until_unix_ms, DUE_TIMES_CHECKED
         )
         has_skips = any(day.after_unix_ms < skip.due_unix_ms <= until_unix_ms for skip in skipped)
-        has_gaps = has_skips or not scheduled_times.keys() <= latest_by_time.keys()
+        fates = {series.ledger.fate_of(due)[0] for due in scheduled_times}
+        has_gaps = has_skips or not fates <= {Fate.STARTED, Fate.MERGED}
         durations = (run.ended_unix_ms - run.fired_unix_ms for run in day_runs if run.ended_unix_ms)
         columns.append(
             GridDay(

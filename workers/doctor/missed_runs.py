@@ -3,12 +3,12 @@
 A run that fails needs no such search, because its dead job or failed pipeline stays.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from typing import Literal
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.protocol.requests import SortOrder
@@ -20,10 +20,11 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.run_info import RunOutcome, local_time
 from coord.workers.schedules.edits.occurrence_status import read_series
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.schedule import CatchUp, decode
+from coord.workers.schedules.schedule import BACKFILL_MAX, CatchUp, decode
 from coord.workers.schedules.scheduler.misses import decode_missed
 from coord.workers.schedules.store import Listed
 from coord.workers.timetable.intervals import Fired, decode_fired, read_fired
+from coord.workers.timetable.ledger import Fate
 from coord.workers.timetable.times import next_due
 
 
@@ -35,6 +36,7 @@ class LostDue:
         number: the number of the expired run; 0 if there was no run, or other runs have followed.
         is_for_now: whether the run was started manually, so that its time is not from the rule.
         count: how many scheduled times were lost in this way, including earlier ones.
+        first_unix_ms: the first of those if a late run has left them out; otherwise 0.
     """
 
     listed: Listed
@@ -43,6 +45,7 @@ class LostDue:
     number: int = 0
     is_for_now: bool = False
     count: int = 1
+    first_unix_ms: int = 0
 
     @property
     def due(self) -> datetime:
@@ -93,6 +96,29 @@ async def read_lost_due_times(
         ]:
             count -= latest_unix_ms in last_expired_times
             lost[name, "expired"] = LostDue(listed, earlier_times[0], "expired", count=count)
+    late = [
+        listed
+        for listed in candidates
+        if listed.schedule.name in misses and misses[listed.schedule.name].day_readers
+    ]
+    for listed, times in zip(
+        late,
+        await with_each(
+            late,
+            lambda each: _read_uncovered(job_space, each, misses[each.schedule.name].day_readers),
+        ),
+        strict=True,
+    ):
+        if times:
+            other = lost.get((listed.schedule.name, "missed")) or LostDue(
+                listed, 0, "missed", count=0
+            )
+            lost[listed.schedule.name, "missed"] = evolve(
+                other,
+                due_unix_ms=max(times[-1], other.due_unix_ms),
+                count=other.count + len(times),
+                first_unix_ms=times[0],
+            )
     # Check whether each schedule's latest run has expired.
     keys = [
         job_space.places.run_outcome(listed.schedule.name, run.number) for listed, run in expirable
@@ -117,6 +143,28 @@ async def read_lost_due_times(
             )
             lost[listed.schedule.name, "expired"] = lost_run
     return tuple(lost.values())
+
+
+async def _read_uncovered(
+    job_space: JobSpace, listed: Listed, day_readers: Mapping[int, int]
+) -> list[int]:
+    """Return the times that late runs have left out by reading only their day, earliest first."""
+    places = job_space.places
+    newest = places.fired_run(listed.schedule.name, max(day_readers.values()))
+    if not (await job_space.client.get(newest, prefix=True, count_only=True)).count:
+        return []  # they have all left the history
+    series = await read_series(job_space, listed.schedule, listed.state, all_runs=True)
+    runs = filter(None, map(series.ledger.last_runs.get, sorted(day_readers)))
+    spans = ((run.firing.merged_from_unix_ms - 1, run.firing.due_unix_ms) for run in runs)
+    return [
+        due
+        for after, until in spans
+        for due in (
+            series.timeline.interval_starts(after, until, BACKFILL_MAX) if after > 0 else ()
+        )
+        if series.ledger.fate_of(due)[0] is Fate.UNCOVERED
+        and not (series.runs_of(due) or series.moved_to(due))
+    ]
 
 
 async def _has_moved(job_space: JobSpace, listed: Listed, run: Fired) -> bool:

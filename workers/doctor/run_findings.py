@@ -108,7 +108,10 @@ def _describe_lost_run(lost: LostDue) -> Finding:
     if lost.count > 1:
         text += f"; earlier ones: {lost.count - 1}"
         remedy += see(f"schedule intervals {name} --holes")
-    if lost.is_for_now:
+    if lost.first_unix_ms and lost.count > 1:
+        first = local_time(lost.first_unix_ms, lost.listed.schedule.rule.zone).isoformat()
+        remedy += fix(f"schedule backfill {name} --from {first} --missing")
+    elif lost.is_for_now:
         remedy += fix(f"schedule run {name}")
     else:
         remedy += fix(f"schedule run {name} --due {lost.due.isoformat()}")

@@ -31,7 +31,7 @@ from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.limit_names import limit_name
 from coord.workers.jobs.fields.type_notes import without_notes
 from coord.workers.jobs.job import WAITS_FOR, Job, JobId
-from coord.workers.jobs.run_info import RunInfo, is_shared_by_runs, run_of
+from coord.workers.jobs.run_info import RunInfo, RunPart, is_shared_by_runs, run_of, watch_reads
 lazy from coord.workers.child_protocol import Tail
 lazy from coord.workers.jobs.queries.waits import IndexedOutcome
 
@@ -274,6 +274,10 @@ class Running(Protocol):
         """Whether this run has started from a checkpoint."""
         ...
 
+    def note_run_read(self, part: RunPart) -> None:
+        """Record that the job has read the day or the interval of its late run."""
+        ...
+
     def add_data_version(self, fingerprint: bytes) -> None:
         """Add a part to the data version that a successful attempt reports."""
         ...
@@ -478,13 +482,21 @@ class Context:
                 f"{self.name} reads ctx.run, but its unique key merges the calls of different "
                 "runs: declare it with Unique(per_run=True)"
             )
-        if (codecs := self._codecs) is None:
-            return run_info
-        if codecs.requires_seal and not all(map(codecs.is_sealed, run_info.params.values())):
+        codecs = self._codecs
+        if (
+            codecs
+            and codecs.requires_seal
+            and not all(map(codecs.is_sealed, run_info.params.values()))
+        ):
             raise CallRejected(
                 f"{self.name} requires encryption, but a parameter of its run is not encrypted"
             )
-        return msgspec.structs.replace(run_info, params=codecs.decode_params(run_info.params))
+        if codecs is not None:
+            params = codecs.decode_params(run_info.params)
+            run_info = msgspec.structs.replace(run_info, params=params)
+        if run_info._notes_reads or run_info._merges_days:
+            return watch_reads(run_info, self._running.note_run_read)
+        return run_info
 
     @property
     def max_attempts(self) -> int:

@@ -37,10 +37,10 @@ from coord.workers.timetable.intervals import (
     decode_fired,
     last_runs,
     read_fired,
-    runs_for,
 )
+from coord.workers.timetable.ledger import Fate, Ledger, Progress
 from coord.workers.timetable.rules import Rule
-from coord.workers.timetable.timeline import RuleVersion, Timeline, owes_all
+from coord.workers.timetable.timeline import RuleVersion, Timeline
 
 FIRST_PAGE_RUNS = 8  # most runs wait for the last few
 PAGE_EDITS = 16
@@ -69,6 +69,7 @@ class _Schedule(msgspec.Struct, frozen=True):
     rule: Rule
     overlap: str = ""
     covers: str = ""
+    paused: bool = False
 
 
 class _Edit(msgspec.Struct, frozen=True):
@@ -199,11 +200,12 @@ class RuleVersions:
             self._known[schedule] = (
                 revision,
                 [
-                    RuleVersion(
+                    RuleVersion.of(
                         edit.schedule.rule,
                         edit.at_unix_ms,
-                        owes_all(edit.schedule.overlap, edit.schedule.covers),
+                        edit.schedule.overlap,
                         edit.schedule.covers,
+                        is_paused=edit.schedule.paused,
                     )
                     async for page in Pages(self._client, prefix, limit=PAGE_EDITS)
                     for kv in page.kvs
@@ -223,7 +225,7 @@ class _Index:
 
     count: int
     timeline: Timeline
-    last_runs: dict[int, Fired]
+    ledger: Ledger[Fired]
     decided_unix_ms: int
     periods: dict[int, Period]
 
@@ -234,7 +236,20 @@ class _Index:
         timeline = Timeline(versions[-1].rule, versions, [*oldest, *runs])
         regular_times = (run.firing.due_unix_ms for run in runs if not run.firing.is_requested)
         periods = {run.firing.due_unix_ms: run.firing.covered for run in runs if run.firing.covered}
-        return cls(len(runs), timeline, last_runs(runs), max(regular_times, default=0), periods)
+        decided_unix_ms = max(regular_times, default=0)
+        trimmed_times = (run.firing.fired_unix_ms - 1 for run in oldest if run.number > 1)
+        ledger = Ledger(versions, runs, Progress(decided_unix_ms), max(trimmed_times, default=0))
+        return cls(len(runs), timeline, ledger, decided_unix_ms, periods)
+
+    def state_without_run(self, due_unix_ms: int, created_unix_ms: int) -> str:
+        """Return `AwaitedRun.state` for a time that has no run."""
+        # Until a later run shows otherwise, the moment of creation may be due by another clock.
+        is_open = due_unix_ms == created_unix_ms >= self.decided_unix_ms
+        if self.ledger.fate_of(due_unix_ms)[0] is Fate.EARLY and not is_open:
+            return "early"
+        if self.ledger.is_forgotten(due_unix_ms):
+            return "unknown"
+        return "missing" if due_unix_ms < self.decided_unix_ms else "coming"
 
 
 class RunHistory:
@@ -277,34 +292,20 @@ class RunHistory:
             own, versions, oldest, same_day=same_day
         )
         created_unix_ms = versions[0].at_unix_ms
-        trimmed_before_unix_ms = max(
-            (oldest_run.firing.fired_unix_ms for oldest_run in oldest if oldest_run.number > 1),
-            default=0,
-        )
-        decided_unix_ms = index.decided_unix_ms
-
-        def classify_missing_run(due: int) -> AwaitedRun:
-            # A schedule does not start a run for the very moment of its creation.
-            if due < created_unix_ms or due == created_unix_ms < decided_unix_ms:
-                return AwaitedRun(due, "early")
-            if due < trimmed_before_unix_ms:
-                return AwaitedRun(due, "unknown")
-            return AwaitedRun(due, "missing" if due < decided_unix_ms else "coming")
-
-        latest_runs = runs_for(index.last_runs, scheduled_times)
-        # Merged times count once, as the time of their run.
-        scheduled_times = [
-            *dict.fromkeys(
-                latest_runs[due].firing.due_unix_ms if due in latest_runs else due
-                for due in scheduled_times
-            )
-        ]
+        # Merged times count once, as the time of their run, even if it has read only its own day.
+        fired_runs = (index.ledger.fate_of(due)[1] for due in scheduled_times)
+        run_by_due = {
+            fired.firing.due_unix_ms if fired else due: fired
+            for due, fired in zip(scheduled_times, fired_runs, strict=True)
+        }
+        scheduled_times = list(run_by_due)
         runs = await self._read_run_states(
-            [index.last_runs[due] for due in scheduled_times if due in index.last_runs],
-            stage,
-            is_own=is_same_schedule,
+            [*filter(None, run_by_due.values())], stage, is_own=is_same_schedule
         )
-        upstream_runs = [runs.get(due) or classify_missing_run(due) for due in scheduled_times]
+        upstream_runs = [
+            runs.get(due) or AwaitedRun(due, index.state_without_run(due, created_unix_ms))
+            for due in scheduled_times
+        ]
         if is_same_schedule and own.cause == "backfill":
             upstream_runs = [
                 await self._merge_single_stage_run(upstream, self._newest_first[::-1])
@@ -339,7 +340,7 @@ class RunHistory:
             )
             redundant_times = (
                 find_redundant_times(waiting_run.covered, waiting_run.due_unix_ms, periods)
-                - index.last_runs.keys()
+                - index.ledger.last_runs.keys()
             )
             return [due for due in periods if due not in redundant_times], index
         match_times = partial(awaited_due_times, waiting_run, is_own=is_own, same_day=same_day)

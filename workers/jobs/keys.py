@@ -521,6 +521,15 @@ class Places:
         return self.statistics + b".last/snoozed/"
 
     @property
+    def misses(self) -> bytes:
+        """The prefix of the records about the scheduled times that were missed."""
+        return self.schedules + b"misses/"
+
+    def run_read(self, schedule: str, due_unix_ms: int, part: str) -> bytes:
+        """Return the key which records that a late run has read its "day" or its "interval"."""
+        return self.misses + f"{schedule}/{due_unix_ms:016x}/{part}".encode()
+
+    @property
     def expired_dues(self) -> bytes:
         """The prefix of the scheduled times whose runs have expired."""
         return self.schedules + b"expired/"

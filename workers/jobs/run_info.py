@@ -4,9 +4,10 @@ Like the context of a trace, the run travels in a header, from a job to the jobs
 """
 
 import hashlib
-from collections.abc import Sequence
+import weakref
+from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, timedelta
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 
@@ -15,6 +16,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import TxnOp
 from coord.workers.jobs.fields.headers import RUN, SCHEDULE_RULE
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.fields.zones import in_zone
@@ -28,6 +30,8 @@ PER_RUN = "run."  # prefix of a unique key with `per_run`
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 RunStatus = Literal["waiting", "running", "done", "failed", "cancelled", "expired", "unknown"]
+RunPart = Literal["day", "interval"]
+_read_listeners: dict[int, Callable[[RunPart], None]] = {}  # by the `id` of a live RunInfo
 
 
 class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -92,7 +96,7 @@ class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return f"{self.first_day} to {self.last_day}"
 
 
-class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
+class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, weakref=True):
     """The scheduled time and parameters of a schedule or pipeline run, shared by all its jobs.
 
     Attributes:
@@ -116,7 +120,10 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     cause: str = "run"
     covered: Period | None = None
     _was_period_added: bool = False
-    _merges_days: bool = False  # see `scheduler.merging`
+    # For a run that has merged several days, workers record which of its times its jobs read. The
+    # first field comes from stewards below format level 9, whose workers then refuse `day`.
+    _merges_days: bool = False
+    _notes_reads: Annotated[bool, Since(9, is_optional=True)] = False
 
     @property
     def period(self) -> Period:
@@ -135,28 +142,19 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def due(self) -> datetime:
         """The scheduled time of the run, in the schedule's time zone."""
+        self._note_read("day")
         return local_time(self.due_unix_ms, self.zone)
 
     @property
     def day(self) -> date:
-        """The scheduled date of the run, in the schedule's time zone.
-
-        Raises:
-            Misuse: the run has merged several days, which a job for one date would skip.
-        """
-        if self._merges_days:
-            raise Misuse(
-                f"the run of {self} stands for several missed days, so it has no single day. To "
-                f'process each day, give the schedule overlap="queue_all", and run `coord schedule '
-                f"backfill {self.schedule} --from {self.interval[0].date()}`. To process them "
-                "together, use ctx.run.interval"
-            )
+        """The scheduled date of the run, in the schedule's time zone."""
         return self.due.date()
 
     @property
     def interval(self) -> tuple[datetime, datetime]:
         """The previous scheduled time and this one. A rule's intervals have no gaps or overlaps."""
-        return local_time(self.previous_unix_ms, self.zone), self.due
+        self._note_read("interval")
+        return local_time(self.previous_unix_ms, self.zone), local_time(self.due_unix_ms, self.zone)
 
     def params_as[T](self, kind: type[T]) -> T:
         """Return the parameters as a dataclass, attrs class, TypedDict or msgspec struct.
@@ -170,7 +168,11 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
             raise Misuse(f"params of the run: {error}") from None
 
     def __str__(self) -> str:
-        return due_text(self.due)
+        return due_text(local_time(self.due_unix_ms, self.zone))
+
+    def _note_read(self, part: RunPart) -> None:
+        if listener := _read_listeners.get(id(self)):
+            listener(part)
 
 
 class DataVersions(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
@@ -269,6 +271,13 @@ def run_of(job: Job) -> RunInfo | None:
     if RUN not in job.headers:
         return None
     return _decoder.decode(job.headers[RUN].encode(errors="replace"))
+
+
+def watch_reads(run: RunInfo, listener: Callable[[RunPart], None]) -> RunInfo:
+    """Return `run`, which now calls `listener` when its times are read, in any thread."""
+    _read_listeners[id(run)] = listener
+    weakref.finalize(run, _read_listeners.pop, id(run), None)
+    return run
 
 
 def run_headers(run: RunInfo | None) -> dict[str, str]:

@@ -6,6 +6,7 @@ job_settings, message    the job of a schedule, and the text by which people kno
 argument_types           the classes of that job's arguments
 job_keys                 that job's unique key, if workers cannot compute it
 older_defaults           the defaults with which earlier releases stored a declaration
+fate_names               the published names for what became of a scheduled time
 store                    `ScheduleStore`, the entry point to the packages below
 store_methods/           the methods of that store, by subject
 pauses/                  pauses and skips (no I/O)

@@ -11,6 +11,7 @@ schedule/late/NAME           the last deadline that it has missed        value: 
 schedule/missed/NAME         the last run that 0.6.0 has missed          value: Interval
 schedule/misses/NAME/MS      runs missed in a row, up to MS              value: Misses
 schedule/misses/NAME/MS/run  a run was later requested for this scheduled time
+schedule/misses/NAME/MS/PART a late run has read its day or interval   value: the run's number
 schedule/expired/NAME/MS     a scheduled time whose run has expired, until it is run again
 schedule/action/record/ID    a bulk action                               value: ScheduleAction
 schedule/action/names/ID/N   some of the action's schedules              value: their runs, by name
@@ -96,7 +97,7 @@ class SchedulePlaces:
     @property
     def all_misses(self) -> bytes:
         """The prefix of all missed scheduled times, and of the markers of their later runs."""
-        return self.space.schedules + b"misses/"
+        return self.space.misses
 
     def misses(self, name: str) -> bytes:
         """Return the prefix of a schedule's missed times, which sort earliest first."""

@@ -10,7 +10,7 @@ msgpack if arguments contain bytes. The first byte distinguishes the two, as for
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 import msgspec
 
@@ -20,6 +20,7 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fields.encoded import MARK
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.type_notes import (
     add_note_headers,
     comparable_notes,
@@ -33,7 +34,7 @@ from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.merge import same
 from coord.workers.timetable.calendar import Calendar
 from coord.workers.timetable.intervals import Cause as Cause
-from coord.workers.timetable.intervals import Interval
+from coord.workers.timetable.intervals import Interval, Row
 from coord.workers.timetable.intervals import StartedId as StartedId
 from coord.workers.timetable.relative_time import relative_text
 from coord.workers.timetable.rules import Cron as Cron
@@ -367,6 +368,7 @@ class ScheduleState(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     coming: Interval | None = None
     dropped: int = 0
     dropped_unix_ms: int = 0
+    _rows: Annotated[tuple[Row, ...], Since(9, is_optional=True)] = ()  # see `timetable.ledger`
 
     @property
     def is_last_run_for_the_past(self) -> bool:

@@ -10,5 +10,6 @@ days              the days of a time zone, and the scheduled times in them
 timeline          the scheduled times of a schedule whose rule was edited
 coverage          the period whose data a run processes
 relative_time     times that count from the scheduled time of a run
-intervals         the stored record of one interval; the only module here with I/O
+intervals         the stored record of one interval, and how it is read
+ledger            what became of each scheduled time
 """

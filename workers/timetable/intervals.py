@@ -5,10 +5,9 @@ history, where it is stored under the number and id of its run, beside that run'
 the list of holes and the conditions that wait for another schedule all read it there.
 """
 
-from bisect import bisect_left
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from enum import Enum
-from typing import Any
+from typing import Annotated, Any, Protocol
 
 import msgspec
 from attrs import frozen
@@ -17,10 +16,11 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.keys import Places, is_pipeline_id
-from coord.workers.jobs.run_info import Period
+from coord.workers.jobs.run_info import Period, local_time
 
 PAGE_RUNS = 256
 # The longest history, which is kept for a schedule that stages wait for.
@@ -31,6 +31,8 @@ KEPT_MS = 400 * DAY_MS
 NO_PIPELINE = "0" * 20
 StartedId = JobId | Any
 """A JobId, or the id of a pipeline as a str. With Any, callers that know need no check."""
+Row = tuple[int, int, str]
+"""The fate of the dropped times after one time, up to and including another; see `ledger`."""
 
 
 class Cause(Enum):
@@ -81,10 +83,20 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     merged_from_unix_ms: int = 0
     _is_again: bool = False  # a person has passed `again`
     _outdated_by: str = ""  # the change that it processes
+    _rows: Annotated[tuple[Row, ...], Since(9, is_optional=True)] = ()  # since the previous run
+    _notes_reads: Annotated[bool, Since(9, is_optional=True)] = False  # see `RunInfo`
 
     def includes(self, due_unix_ms: int) -> bool:
         """Tell whether the run is for a scheduled time, possibly together with others."""
         return (self.merged_from_unix_ms or self.due_unix_ms) <= due_unix_ms <= self.due_unix_ms
+
+    def merges_days(self, zone: str) -> bool:
+        """Tell whether the run is for a day that has no run of its own, and for a later day."""
+        if self.covered or not self.merged_from_unix_ms or self.previous_unix_ms is None:
+            return False
+        times = self.previous_unix_ms, self.merged_from_unix_ms, self.due_unix_ms
+        previous_day, first_day, last_day = (local_time(time, zone).date() for time in times)
+        return first_day < last_day and (last_day - previous_day).days > 1
 
     @property
     def is_requested(self) -> bool:
@@ -119,6 +131,18 @@ class Fired:
     number: int
     job_id: StartedId
     firing: Interval
+
+
+class RecordedRun(Protocol):
+    """A `Fired`, or the calendar's lighter form of it."""
+
+    @property
+    def number(self) -> int:
+        """Its position among the runs of its schedule."""
+
+    @property
+    def firing(self) -> Interval:
+        """Its record."""
 
 
 _decoder = Decoder(Interval)
@@ -162,23 +186,7 @@ async def read_fired(
     return [fired async for page in pages for kv in page.kvs if (fired := decode_fired(prefix, kv))]
 
 
-def last_runs(runs: Iterable[Fired]) -> dict[int, Fired]:
+def last_runs[R: RecordedRun](runs: Iterable[R]) -> dict[int, R]:
     """Map each scheduled time to its latest decisive run, in chronological order."""
     latest_runs = {run.firing.due_unix_ms: run for run in runs if run.firing.is_decisive}
     return dict(sorted(latest_runs.items()))
-
-
-def runs_for(latest_runs: Mapping[int, Fired], due_times: Iterable[int]) -> dict[int, Fired]:
-    """Map scheduled times to their own runs in `last_runs`, or else to the runs that merged them.
-
-    Times without a run are omitted.
-    """
-    merged_runs = [run for run in latest_runs.values() if run.firing.merged_from_unix_ms]
-    runs = {}
-    for due in due_times:
-        index = bisect_left(merged_runs, due, key=lambda run: run.firing.due_unix_ms)
-        if due in latest_runs:
-            runs[due] = latest_runs[due]
-        elif index < len(merged_runs) and merged_runs[index].firing.includes(due):
-            runs[due] = merged_runs[index]
-    return runs

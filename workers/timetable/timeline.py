@@ -16,7 +16,7 @@ Days are always interpreted in the schedule's current time zone.
 
 from collections.abc import Iterator, Sequence
 from itertools import islice, pairwise
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 from msgspec.structs import replace
 
@@ -42,6 +42,14 @@ class RuleVersion(NamedTuple):
     at_unix_ms: int
     owes_all: bool
     covers: str = ""
+    is_paused: bool = False
+    owes_pauses: bool = False
+
+    @classmethod
+    def of(cls, rule: Rule, at_unix_ms: int, overlap: str, covers: str, *, is_paused: bool) -> Self:
+        """Return the version for the stored settings of a schedule."""
+        is_owing = owes_all(overlap, covers)
+        return cls(rule, at_unix_ms, is_owing, covers, is_paused, overlap == "queue_all")
 
 
 class Timeline:

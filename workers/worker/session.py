@@ -24,6 +24,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.child_protocol import (
     LogChunk,
     ProgressReport,
+    RunRead,
 )
 from coord.workers.flows.recorder import Recorder
 from coord.workers.jobs.interfaces import JobClient
@@ -51,6 +52,7 @@ from coord.workers.worker.membership.member import Member
 from coord.workers.worker.membership.registration import Registration
 from coord.workers.worker.running.grace_period import wait_for_jobs
 from coord.workers.worker.running.outage import IN_DOUBT
+from coord.workers.worker.running.run_reads import record_run_read
 from coord.workers.worker.running.runner import Runner
 from coord.workers.worker.session_context import HeldJobs, SessionContext
 from coord.workers.worker.settings import WorkerSettings
@@ -306,6 +308,10 @@ class WorkerSession:
     def on_outcomes(self, answers: Sequence[Answer]) -> None:
         """Decide the `Decision` of each finished attempt, and queue it to be stored."""
         self._outcomes.on_outcomes(answers)
+
+    def on_run_read(self, held: HeldJob, read: RunRead) -> None:
+        """Record that a job has read the times of its late run."""
+        self._context.spawn(record_run_read(self._context, held, read.part))
 
     def on_started(self, held: HeldJob) -> None:
         """Report to the steward that a rate-limited job has started."""

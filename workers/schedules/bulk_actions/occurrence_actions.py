@@ -32,7 +32,7 @@ from coord.workers.schedules.manual_runs.overdue import is_overdue
 from coord.workers.schedules.manual_runs.run_arguments import Day, span
 from coord.workers.schedules.manual_runs.single_run import RunOptions
 from coord.workers.schedules.message import text_of
-from coord.workers.schedules.occurrences.ledger import id_text, parse_id
+from coord.workers.schedules.occurrences.identities import id_text, parse_id
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.gaps import without_stops
 from coord.workers.schedules.pauses.stops import is_paused
@@ -239,12 +239,12 @@ class OccurrenceWork:
         """Return the selected occurrences of a schedule in the order in which to change them."""
         identities = list(self._outcomes[series.schedule.name])
         if self._request.action == "skip":
-            identities.sort(key=series.ledger.due_of)
+            identities.sort(key=series.identities.due_of)
         elif self._request.shift_from is not None:
             # An occurrence must leave its time before the next one can take it.
             now_unix_ms = series.now_unix_ms
             shifted_now = self._request.target(now_unix_ms, series.schedule.rule.zone, now_unix_ms)
-            identities.sort(key=series.ledger.due_of, reverse=shifted_now > now_unix_ms)
+            identities.sort(key=series.identities.due_of, reverse=shifted_now > now_unix_ms)
         return identities
 
     async def _send_all(self, names: list[str]) -> None:
@@ -354,7 +354,7 @@ class OccurrenceWork:
     def _find_occurrence(self, series: Series, identity: int) -> Occurrence:
         """Return the occurrence with an identity and reset its outcome, or raise Refused."""
         schedule = series.schedule
-        due = series.ledger.due_of(identity)
+        due = series.identities.due_of(identity)
         occurrence = series.at(due)
         if occurrence.id != identity or not series.exists(due):
             raise Refused("its schedule has no such occurrence; load the list again")

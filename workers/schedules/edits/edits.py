@@ -62,6 +62,7 @@ from coord.workers.schedules.schedule import (
     encode,
 )
 from coord.workers.schedules.scheduler.firing import edit_skip_event
+from coord.workers.schedules.scheduler.ledger_rows import with_edit_rows
 from coord.workers.schedules.scheduler.misses import build_edit_miss_ops, build_moved_miss_ops
 from coord.workers.schedules.scheduler.pending_intervals import is_owed
 from coord.workers.schedules.scheduler.plan import after_edit, is_settled_ahead
@@ -402,6 +403,7 @@ class EditContext:
         if new is not None and spec:
             check_known(spec.value, Schedule, f"schedule {name!r}")
         state = after_edit(old, old_state, new, now, occurrences)
+        state = with_edit_rows(old_state or state, state)
         if author.what == "skip" and old and new and old_state:
             _check_skip_in_time(old, new, (old_state, state))
         if new is not None:

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from coord.errors import Refused
 from coord.workers.schedules.checks import check_rule
-from coord.workers.schedules.occurrences.ledger import Ledger
+from coord.workers.schedules.occurrences.identities import Identities
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.occurrences.slots import local_day
 from coord.workers.schedules.pauses import gaps
@@ -134,7 +134,7 @@ class OccurrenceEditor:
         )
         identities = {*moves_by_identity, *(stopped_before ^ stopped_after)}
         for identity in sorted(identities, reverse=was_moved_earlier):
-            occurrence = series.at(series.ledger.due_of(identity))
+            occurrence = series.at(series.identities.due_of(identity))
             due = occurrence.due_unix_ms
             is_skipped = identity in stopped_before
             if record := moves_by_identity.get(identity):
@@ -185,8 +185,8 @@ class OccurrenceEditor:
 
 def _stopped_identities(edits: Sequence[Edit], now_unix_ms: int) -> set[int]:
     """Return the identities of the occurrences that are skipped or dropped after some edits."""
-    ledger = Ledger(edits)
+    identities = Identities(edits)
     schedule = edits[-1].schedule
     skipped = gaps.skipped_due_times(schedule.rule, now_unix_ms) if schedule else []
-    dropped = {record.id for record in ledger.latest.values() if record.status == "dropped"}
-    return dropped | {ledger.at(due).id for due in skipped}
+    dropped = {record.id for record in identities.latest.values() if record.status == "dropped"}
+    return dropped | {identities.at(due).id for due in skipped}

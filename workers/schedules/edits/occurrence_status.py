@@ -10,14 +10,14 @@ from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.schedules.edits.history import read_last_edits
+from coord.workers.schedules.edits.history import read_history, read_last_edits
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.occurrences.ledger import EDITS_READ
+from coord.workers.schedules.occurrences.identities import EDITS_READ
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.schedule import Schedule, ScheduleState
 from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
-from coord.workers.schedules.scheduler.intervals import FAILED, IntervalState, complete_since
-from coord.workers.schedules.scheduler.pending_intervals import is_owed, pending_backfill_intervals
+from coord.workers.schedules.scheduler.intervals import FAILED, IntervalState
+from coord.workers.schedules.scheduler.pending_intervals import pending_backfill_intervals
 from coord.workers.schedules.scheduler.rerun_decision import (
     Facts,
     Rerun,
@@ -26,6 +26,7 @@ from coord.workers.schedules.scheduler.rerun_decision import (
 )
 from coord.workers.schedules.scheduler.runs import read_firings, read_runs
 from coord.workers.schedules.scheduler.stored_form import decode_state
+from coord.workers.timetable.ledger import Fate, read_uncovering
 
 RECENT_RUNS = 100
 _INTERVAL_STATES: dict[str, IntervalState] = {
@@ -73,18 +74,25 @@ async def read_series(
 ) -> Series:
     """Read the occurrences of a schedule, and also its state unless that is given.
 
-    Only the last `RECENT_RUNS` runs are included, unless `all_runs` is set.
+    Only the last `RECENT_RUNS` runs and `EDITS_READ` edits are included, unless `all_runs` is set.
     """
     places = SchedulePlaces(job_space.places)
     if state is None and (stored := only(await job_space.client.get(places.state(schedule.name)))):
         state = decode_state(stored.value, schedule.rule)
     state = state or ScheduleState(job_space.timer.now_unix_ms())
-    edits = await read_last_edits(job_space.client, places, schedule.name, EDITS_READ)
+    client = job_space.client
+    name = schedule.name
     after = 0 if all_runs else state.firings - RECENT_RUNS
     firings = (
         await read_firings(job_space.client, places, schedule.name, after) if state.firings else []
     )
-    return Series(schedule, state, edits, firings, job_space.timer.now_unix_ms())
+    if all_runs:
+        edits = [version.edit for version in await read_history(client, places, name)]
+    else:
+        edits = await read_last_edits(client, places, name, EDITS_READ)
+    late_runs = ((name, run) for run in firings if run.firing.merges_days(schedule.rule.zone))
+    uncovering = {number for _, number in await read_uncovering(client, places.space, late_runs)}
+    return Series(schedule, state, edits, firings, job_space.timer.now_unix_ms(), uncovering)
 
 
 async def read_status(job_space: JobSpace, series: Series, due_unix_ms: int) -> Status:
@@ -92,9 +100,10 @@ async def read_status(job_space: JobSpace, series: Series, due_unix_ms: int) -> 
     if due_unix_ms > series.now_unix_ms:
         return Status("upcoming")
     if not (firings := series.runs_of(series.original_time(due_unix_ms))):
-        if series.is_undecided(due_unix_ms) or is_owed(series.state, due_unix_ms):
+        fate, _ = series.ledger.fate_of(due_unix_ms)
+        if fate is Fate.WAITING or series.is_undecided(due_unix_ms):
             return Status("waiting")
-        return Status("not run" if due_unix_ms > complete_since(series.firings) else "unknown")
+        return Status("unknown" if series.ledger.is_forgotten(due_unix_ms) else "not run")
     # A retry deletes the outcome of its run, so guarding that key detects a concurrent retry. Only
     # the last run can be retried without force.
     key = job_space.places.run_outcome(series.schedule.name, firings[-1].number)

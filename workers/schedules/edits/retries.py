@@ -21,7 +21,7 @@ from coord.workers.schedules.edits.history import read_history
 from coord.workers.schedules.edits.occurrence_status import is_in_backfill
 from coord.workers.schedules.edits.older_occurrences import edits_with_occurrences
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.occurrences.ledger import Ledger
+from coord.workers.schedules.occurrences.identities import Identities
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.scheduler.firing import no_new_backfill, read_schedule
 from coord.workers.schedules.scheduler.rerun_decision import Facts, Rerun, RerunDecision, decide
@@ -84,7 +84,7 @@ async def find_retry_objection(
     own_run = decode_fired(places.fired_runs(name), fired) if fired else None
     replaced_due = own_run.firing.stands_for_unix_ms if own_run else 0
     due = replaced_due or run.due_unix_ms
-    current_due = Ledger(edits_with_occurrences(history, own_run)).of_run(due).due_unix_ms
+    current_due = Identities(edits_with_occurrences(history, own_run)).of_run(due).due_unix_ms
     later_runs = await read_fired(job_space.client, job_space.places, name, run.number)
     reruns = [other for other in later_runs if other.firing.occurrence_unix_ms == due]
     facts = Facts(

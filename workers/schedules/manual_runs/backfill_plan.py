@@ -26,7 +26,7 @@ With `--stage`:
   not change the state of the day. This is rejected if the stage needs the results of other stages.
 """
 
-from collections.abc import Collection, Mapping, Sequence, Sized
+from collections.abc import Collection, Mapping, Sized
 from contextlib import suppress
 from itertools import islice
 
@@ -45,8 +45,8 @@ from coord.workers.schedules.edits.occurrence_status import (
     read_series,
 )
 from coord.workers.schedules.manual_runs.covered_holes import CoveredHoles
-from coord.workers.schedules.manual_runs.lookup import read_timeline
 from coord.workers.schedules.manual_runs.run_arguments import validate_params
+from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
     Cause,
@@ -76,7 +76,7 @@ from coord.workers.schedules.scheduler.rerun_decision import (
     decide,
 )
 from coord.workers.schedules.scheduler.runs import read_firings, read_runs
-from coord.workers.timetable.intervals import Fired, Interval, last_runs
+from coord.workers.timetable.intervals import Interval, last_runs
 from coord.workers.timetable.times import (
     dues,
     interval_start,
@@ -143,20 +143,19 @@ async def select_due_times(
         raise Misuse("a backfill needs a start before its end, and an end in the past")
     job_space = context.job_space
     series = await read_series(job_space, snapshot.schedule, snapshot.state, all_runs=True)
-    firings = series.firings
     rerun = evolve(
         request.rerun, params=await validate_params(context, snapshot.schedule, request.params)
     )
     covered_holes = CoveredHoles(job_space, series, rerun)
-    repairs = Repairs(job_space, snapshot, firings, context.codecs, rerun)
-    times, rule_warnings = await _backfill_times(context, snapshot.schedule, firings, request)
+    repairs = Repairs(job_space, snapshot, series.firings, context.codecs, rerun)
+    times, rule_warnings = _backfill_times(series, request)
     warnings: list[str] = []
     if request.again and not (request.stage or rerun.selects):  # earlier runs do not matter
         records = [Interval(due, Cause.BACKFILL, 0, start) for due, start in times.items()]
         for due in times:
             await repairs.check_old_children(due)
     else:
-        selected = await _select_intervals(job_space, snapshot, firings, times, rerun)
+        selected = await _select_intervals(job_space, snapshot, series, times, rerun)
         if not request.again:
             selected, warnings = await covered_holes.for_backfill(selected)
         if in_progress := [record for record in selected if record.state in UNDER_WAY]:
@@ -182,19 +181,16 @@ async def select_due_times(
     }, warnings
 
 
-async def _backfill_times(
-    context: EditContext, schedule: Schedule, firings: Sequence[Fired], request: BackfillRequest
-) -> tuple[dict[int, int], list[str]]:
+def _backfill_times(series: Series, request: BackfillRequest) -> tuple[dict[int, int], list[str]]:
     """Return the times that applied in a period, with their interval starts, and warnings."""
     after = request.after_unix_ms
     until = request.until_unix_ms
-    timeline = await read_timeline(context, schedule, firings)
-    times = timeline.interval_starts(after, until, BACKFILL_MAX + 1)
+    times = series.timeline.interval_starts(after, until, BACKFILL_MAX + 1)
     _check_count(times)
-    rule = unpaused(schedule.rule)
+    rule = unpaused(series.schedule.rule)
     if request.rerun.selects:
         return times, []
-    for due, last_run in last_runs(firings).items():
+    for due, last_run in series.ledger.last_runs.items():
         if due in times:  # an occurrence that has run at two times is repeated only once
             times.pop(last_run.firing.stands_for_unix_ms, None)
     if follows_rule(times, rule, request):
@@ -217,14 +213,16 @@ def follows_rule(times: Collection[int], rule: Rule, request: BackfillRequest) -
 async def _select_intervals(
     job_space: JobSpace,
     snapshot: ScheduleSnapshot,
-    firings: Sequence[Fired],
+    series: Series,
     times: Mapping[int, int],
     rerun: Rerun,
 ) -> list[IntervalRecord]:
     """Return the intervals that a backfill selects, except those of `find_live_repairs`."""
     if not rerun.selects:
-        return await read_intervals(job_space, evolve(snapshot, backfill=None), firings, times)
-    records = await read_intervals(job_space, snapshot, firings, times)
+        return await read_intervals(
+            job_space, evolve(snapshot, backfill=None), series.ledger, times
+        )
+    records = await read_intervals(job_space, snapshot, series.ledger, times)
     if unknown := [record for record in records if record.state == "unknown"]:
         raise Refused(
             f"the history of schedule {snapshot.schedule.name!r} no longer shows the result of "

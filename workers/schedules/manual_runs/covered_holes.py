@@ -26,7 +26,7 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.schedules.edits.occurrence_status import read_status
 from coord.workers.schedules.occurrences.pairing import scheduled_time
 from coord.workers.schedules.occurrences.series import Series
-from coord.workers.schedules.scheduler.intervals import FAILED, IntervalRecord, complete_since
+from coord.workers.schedules.scheduler.intervals import FAILED, IntervalRecord
 from coord.workers.schedules.scheduler.rerun_decision import (
     Elsewhere,
     Facts,
@@ -35,7 +35,7 @@ from coord.workers.schedules.scheduler.rerun_decision import (
     decide,
 )
 from coord.workers.schedules.scheduler.runs import read_runs
-from coord.workers.timetable.intervals import Interval, last_runs
+from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.times import iso
 
 _AGAIN_HINT = "To run its original interval as well, pass --again (again=True)"
@@ -50,8 +50,7 @@ class CoveredHoles:
         self._request = request
         self._job_space = job_space
         self._series = series
-        self._last_runs = last_runs(series.firings)
-        self._complete_since = complete_since(series.firings)
+        self._last_runs = series.ledger.last_runs
 
     def with_occurrence(self, run: Interval) -> Interval:
         """Return `run` with `stands_for_unix_ms` set if its occurrence was due at another time."""
@@ -126,8 +125,8 @@ class CoveredHoles:
     def _occurrence_time(self, due: int) -> int:
         """Return the current scheduled time of the occurrence that an interval belongs to."""
         if run := self._last_runs.get(due):
-            return self._series.ledger.of_run(run.firing.occurrence_unix_ms).due_unix_ms
-        return scheduled_time(self._series, due) if due > self._complete_since else due
+            return self._series.identities.of_run(run.firing.occurrence_unix_ms).due_unix_ms
+        return due if self._series.ledger.is_forgotten(due) else scheduled_time(self._series, due)
 
     async def _why_covered(self, due: int, occurrence_time: int) -> str:
         """Return why filling a hole would repeat its occurrence, or ""."""

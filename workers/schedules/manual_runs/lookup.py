@@ -1,7 +1,5 @@
 """Reads a schedule, its past scheduled times and its intervals, for an operation on it."""
 
-from collections.abc import Sequence
-
 from attrs import evolve
 
 from coord.errors import Misuse
@@ -11,7 +9,7 @@ from coord.workers.errors import (
 )
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.schedules.edits.edits import EditContext
-from coord.workers.schedules.edits.history import Version, read_history
+from coord.workers.schedules.edits.occurrence_status import read_series
 from coord.workers.schedules.manual_runs.run_arguments import Day, period
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
@@ -24,12 +22,8 @@ from coord.workers.schedules.scheduler.firing import (
 )
 from coord.workers.schedules.scheduler.intervals import (
     IntervalRecord,
-    complete_since,
     read_intervals,
 )
-from coord.workers.schedules.scheduler.runs import read_firings
-from coord.workers.timetable.intervals import Fired
-from coord.workers.timetable.timeline import RuleVersion, Timeline
 from coord.workers.timetable.times import (
     iso,
 )
@@ -57,43 +51,22 @@ async def known_schedule(
     return snapshot
 
 
-async def read_timeline(
-    context: EditContext, schedule: Schedule, firings: Sequence[Fired]
-) -> Timeline:
-    """Read the edits of a schedule, and return the scheduled times that it has had."""
-    history = await read_history(context.client, context.places, schedule.name)
-    return timeline_of(schedule, history, firings)
-
-
-def timeline_of(
-    schedule: Schedule, history: Sequence[Version], firings: Sequence[Fired]
-) -> Timeline:
-    """Return the scheduled times that a schedule with these edits and runs has had."""
-    versions = [
-        RuleVersion(edited.rule, version.edit.at_unix_ms, edited.owes_all)
-        for version in history
-        if (edited := version.edit.schedule)
-    ]
-    return Timeline(schedule.rule, versions, firings)
-
-
 async def intervals(
     context: EditContext, snapshot: ScheduleSnapshot, first: Day | None, last: Day | None
 ) -> list[IntervalRecord]:
     """Read the intervals from `first` to `last`; see `ScheduleStore.intervals`."""
     schedule = snapshot.schedule
     now = context.timer.now_unix_ms()
-    firings = await read_firings(context.client, context.places, schedule.name)
-    history = await read_history(context.client, context.places, schedule.name)
+    series = await read_series(context.job_space, schedule, snapshot.state, all_runs=True)
     after, until = period(first or iso(0), last, schedule.rule.zone, now)
     if first is None:
-        before_stored_runs = [fired.firing.due_unix_ms - 1 for fired in firings]
-        created_unix_ms = history[0].edit.at_unix_ms if history else now
-        after = min([complete_since(firings) or created_unix_ms, *before_stored_runs])
-    starts = timeline_of(schedule, history, firings).interval_starts(after, until, BACKFILL_MAX + 1)
+        before_stored_runs = [fired.firing.due_unix_ms - 1 for fired in series.firings]
+        created_unix_ms = series.edits[0].at_unix_ms if series.edits else now
+        after = min([series.ledger.complete_unix_ms or created_unix_ms, *before_stored_runs])
+    starts = series.timeline.interval_starts(after, until, BACKFILL_MAX + 1)
     if len(starts) > BACKFILL_MAX:
         raise Misuse(f"more than {BACKFILL_MAX} intervals; choose a shorter period")
-    return await read_intervals(context.job_space, snapshot, firings, starts)
+    return await read_intervals(context.job_space, snapshot, series.ledger, starts)
 
 
 def waits_for_itself(schedule: Schedule) -> bool:

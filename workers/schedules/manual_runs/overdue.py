@@ -13,6 +13,7 @@ from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import CatchUp, Cause, ScheduleState
 from coord.workers.schedules.scheduler.firing import build_deadline_ops, build_miss_ops
+from coord.workers.schedules.scheduler.ledger_rows import with_step_rows
 from coord.workers.schedules.scheduler.pending_intervals import interval_of
 from coord.workers.schedules.scheduler.plan import Plan
 from coord.workers.timetable.intervals import Interval
@@ -80,7 +81,7 @@ def take_over(places: SchedulePlaces, series: Series, due_unix_ms: int) -> Takeo
         warnings.append(f"later runs are overdue too, from {iso(later, rule.zone)} on")
     return Takeover(
         interval=replace(interval, cause=Cause.RUN),  # so that its expiry counts from now
-        state=state,
+        state=with_step_rows(old_state, state, step.missed_unix_ms),
         ops=(
             *build_deadline_ops(places, schedule, old_state, state),
             *build_miss_ops(places, schedule, old_state, step),

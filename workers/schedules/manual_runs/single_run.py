@@ -42,7 +42,6 @@ from coord.workers.schedules.edits.occurrence_status import (
 from coord.workers.schedules.manual_runs.covered_holes import CoveredHoles
 from coord.workers.schedules.manual_runs.lookup import (
     known_schedule,
-    read_timeline,
     waits_for_itself,
 )
 from coord.workers.schedules.manual_runs.overdue import find_overdue, is_overdue, take_over
@@ -55,7 +54,6 @@ from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.schedule import (
     Cause,
     Overlap,
-    Schedule,
     StartedId,
 )
 from coord.workers.schedules.scheduler.firing import (
@@ -250,7 +248,6 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
     options = _bind_to_occurrence(options, series)
     if options.due is None and is_overdue(series, options.occurrence_unix_ms):
         return _decide_overdue(context, snapshot, series, options, params)
-    firings = series.firings
     guards: Sequence[Compare] = ()
     may_overlap = overlap or schedule.overlap is Overlap.ALLOW
     removed = stage_names(options.removed)
@@ -266,15 +263,15 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
         status = await read_status(job_space, series, due)
         status.check_open(again=options.again)
         guards = status.guards
-        starts = (await read_timeline(context, schedule, firings)).interval_starts(due - 1, due, 1)
+        starts = series.timeline.interval_starts(due - 1, due, 1)
         start = starts.get(due) or interval_start(schedule.rule, due)
-        last_record = await _read_interval(context, snapshot, firings, start, due)
+        last_record = await _read_interval(context, snapshot, series, start, due)
         # "owed" means that the steward has yet to start the run. A skipped time stays "owed".
         if last_record.state == "owed":
             last_record = evolve(last_record, state="missing")
     else:
-        start, due = await _find_only_interval(context, schedule, firings, options.due, now)
-        last_record = await _read_interval(context, snapshot, firings, start, due)
+        start, due = await _find_only_interval(context, series, options.due, now)
+        last_record = await _read_interval(context, snapshot, series, start, due)
         if last_record.is_hole and not options.again:
             guards = await covered_holes.check(last_record)
     if last_record.state in UNFINISHED:
@@ -291,7 +288,7 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
         if decision is RerunDecision.UNDER_WAY:
             raise NotEnded(name, str(last_record.id), is_same_due=True)
     # Plan the next run of the interval, which may continue a failed pipeline.
-    repairs = Repairs(job_space, snapshot, firings, context.codecs, rerun)
+    repairs = Repairs(job_space, snapshot, series.firings, context.codecs, rerun)
     interval = covered_holes.with_occurrence(await repairs.next_run(last_record, Cause.RUN))
     if interval.stands_for_unix_ms and is_in_backfill(snapshot, interval.stands_for_unix_ms):
         raise Refused(under_way_text(last_record))
@@ -321,7 +318,7 @@ def _bind_to_occurrence(options: RunOptions, series: Series) -> RunOptions:
     if options.repair and options.due is not None:
         due_unix_ms, _ = span(options.due, series.schedule.rule.zone)
         # Without a run or a recorded edit, nothing can have sent the occurrence.
-        may_be_sent = series.runs_of(due_unix_ms) or series.ledger.mentions(due_unix_ms)
+        may_be_sent = series.runs_of(due_unix_ms) or series.identities.mentions(due_unix_ms)
         if may_be_sent or (is_overdue(series, due_unix_ms) and not options.stage):
             return evolve(options, due=None, occurrence_unix_ms=due_unix_ms)
     return options
@@ -501,30 +498,33 @@ def _check_no_active_run(snapshot: ScheduleSnapshot, *, overlap: bool) -> None:
 async def _read_interval(
     context: EditContext,
     snapshot: ScheduleSnapshot,
-    firings: Sequence[Fired],
+    series: Series,
     start_unix_ms: int,
     due_unix_ms: int,
 ) -> IntervalRecord:
     """Return the record of one interval, ignoring a run that a backfill has yet to start."""
     snapshot = evolve(snapshot, backfill=None)
     return (
-        await read_intervals(context.job_space, snapshot, firings, {due_unix_ms: start_unix_ms})
+        await read_intervals(
+            context.job_space, snapshot, series.ledger, {due_unix_ms: start_unix_ms}
+        )
     )[0]
 
 
 async def _find_only_interval(
-    context: EditContext, schedule: Schedule, firings: Sequence[Fired], day: Day, now_unix_ms: int
+    context: EditContext, series: Series, day: Day, now_unix_ms: int
 ) -> tuple[int, int]:
     """Return the start and the scheduled time of the single past interval of a day.
 
     Raises:
         Misuse: the day has no scheduled time or several, or its time is in the future.
     """
+    schedule = series.schedule
     rule = unpaused(schedule.rule)
     subject = f"schedule {schedule.name!r}"
     first, last = span(day, rule.zone)
     after = max(first - 1, 0)
-    starts = (await read_timeline(context, schedule, firings)).interval_starts(after, last, 2)
+    starts = series.timeline.interval_starts(after, last, 2)
     # A day may have been added to the rule afterwards, in order to run it.
     times = list(starts or islice(dues(rule, after, last), 2))
     if not times:  # the timeline leaves out a rule that was replaced before its first run

@@ -4,7 +4,7 @@ The invariant: an occurrence has exactly one scheduled time, and gets a further 
 earlier runs failed or somebody asks for a repetition. Skips and moves are gaps in the rule, so the
 steward only sees scheduled times. Each edit records the occurrences that it rescheduled.
 
-ledger            the records of a history, by identity and by time
+identities        the records of a history, by identity and by time
 series            the occurrences of one schedule at one moment
 slots             the times that a rule names, before its calendar, skips and moves
 calendar_periods  the day, week, month or year within which an edit moves an occurrence

@@ -111,7 +111,7 @@ def gets_new_date(series: Series, occurrence: Occurrence, new_rule: Rule) -> boo
         known_days.add(local_day(occurrence.due_unix_ms, new_rule.zone))
     return (
         local_day(new_rule.at_unix_ms, new_rule.zone) not in known_days
-        and new_rule.at_unix_ms not in series.ledger.former_times[occurrence.id]
+        and new_rule.at_unix_ms not in series.identities.former_times[occurrence.id]
     )
 
 

@@ -137,7 +137,7 @@ def scheduled_time(series: Series, due: int) -> int:
     versions = [edit.schedule for edit in series.edits if edit.schedule]
     if not versions or series.exists(due):
         return series.original_time(due)
-    if record := series.ledger.of_former_time(due):
+    if record := series.identities.of_former_time(due):
         return record.due_unix_ms
     # No edit has recorded this time. Pair the rule that applied then with the newest rule that
     # names the time, as an edit would have done.
@@ -162,7 +162,9 @@ def scheduled_time(series: Series, due: int) -> int:
         candidates, slots_around(new_pattern, [(due, due)], 2 * reach_ms)
     ):
         if occurrence and slot == due:
-            current_occurrence = series.ledger.of_former_time(occurrence.due_unix_ms) or occurrence
+            current_occurrence = (
+                series.identities.of_former_time(occurrence.due_unix_ms) or occurrence
+            )
             if series.exists(current_occurrence.due_unix_ms):
                 return current_occurrence.due_unix_ms
     return due
@@ -300,7 +302,7 @@ def _find_marked_occurrences(
 ) -> Iterator[Occurrence]:
     """Yield the "marked" occurrences: those with a skip, a move or a record, however far ahead."""
     old_rule = series.schedule.rule
-    for record in series.ledger.by_due.values():
+    for record in series.identities.by_due.values():
         is_current = max(record.slot_unix_ms, record.due_unix_ms) > since_unix_ms
         if is_current and series.exists(record.due_unix_ms):
             yield series.at(record.due_unix_ms)

@@ -13,7 +13,7 @@ from coord.workers.schedules.occurrences.carried_gaps import (
     gets_new_date,
     skip_excluded_moves,
 )
-from coord.workers.schedules.occurrences.ledger import Ledger, id_text
+from coord.workers.schedules.occurrences.identities import Identities, id_text
 from coord.workers.schedules.occurrences.pairing import Pair, pair_occurrences
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.occurrences.slots import HOUR_MS, local_day, pattern_of, step_ms
@@ -145,9 +145,11 @@ class _Comparison:
             if effect := self._classify_effect(occurrence, record):
                 changes.append(self._describe_change(record, effect))
         if added_slots:
-            ledger = Ledger([*self._series.edits, Edit("set", None, occurrences=(*records,))])
+            identities = Identities(
+                [*self._series.edits, Edit("set", None, occurrences=(*records,))]
+            )
             for slot in added_slots:
-                record = replace(ledger.at(slot), was_unix_ms=0)
+                record = replace(identities.at(slot), was_unix_ms=0)
                 changes.append(self._describe_change(record, self._stop_effect_at(slot) or "added"))
         changes.sort(key=lambda change: (change.after_unix_ms, change.occurrence))
         records.sort(key=lambda record: record.id)

@@ -1,26 +1,29 @@
 """The occurrences of one schedule at one moment, from its rule, its edits and its runs."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 
 from msgspec.structs import replace
 
-from coord.workers.schedules.occurrences.ledger import Ledger
+from coord.workers.schedules.occurrences.identities import Identities
 from coord.workers.schedules.pauses.gaps import gaps_of, is_skipped, moves_of, without_stops
 from coord.workers.schedules.schedule import Edit, Occurrence, Schedule, ScheduleState
+from coord.workers.schedules.scheduler.ledger_rows import progress_of
 from coord.workers.schedules.scheduler.pending_intervals import is_owed
 from coord.workers.schedules.scheduler.plan import is_settled_ahead
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.intervals import Fired
-from coord.workers.timetable.times import dues, is_due, is_in_pause, previous_due
+from coord.workers.timetable.ledger import Fate, Ledger, complete_since
+from coord.workers.timetable.timeline import RuleVersion, Timeline
+from coord.workers.timetable.times import dues, is_due, previous_due
 
 
 class Series:
     """A snapshot of a schedule's occurrences and runs. All times are in Unix milliseconds.
 
     A "slot" is a time that the rule names, and `due` is the time at which an occurrence is
-    scheduled after any move. The "ledger" has the occurrences that edits have recorded.
+    scheduled after any move. `identities` has the occurrences that edits have recorded.
 
     Attributes:
         now_unix_ms: the current time, or that of the steward if its clock is ahead.
@@ -34,7 +37,9 @@ class Series:
         edits: Sequence[Edit],
         firings: Sequence[Fired],
         now_unix_ms: int,
+        uncovering: Collection[int] = (),
     ) -> None:
+        self._uncovering = uncovering
         self.schedule = schedule
         self.state = state
         self.edits = edits
@@ -42,18 +47,41 @@ class Series:
         self.now_unix_ms = now_unix_ms
         if not is_settled_ahead(state, now_unix_ms):
             self.now_unix_ms = max(now_unix_ms, state.settled_unix_ms)
-        self.ledger = Ledger(edits)
+        self.identities = Identities(edits)
         self.moves = moves_of(schedule.rule)
         self._slot_of = {due: slot for slot, due in self.moves.items()}
         self._past_due_of = {
             record.slot_unix_ms: record.due_unix_ms
-            for record in self.ledger.latest.values()
+            for record in self.identities.latest.values()
             if max(record.slot_unix_ms, record.due_unix_ms) <= self.now_unix_ms
         }
         self._runs = defaultdict[int, list[Fired]](list)
         for fired in firings:
             if due := fired.firing.occurrence_unix_ms:
                 self._runs[due].append(fired)
+
+    @cached_property
+    def ledger(self) -> Ledger[Fired]:
+        """What became of its scheduled times."""
+        versions = self._versions
+        # A schedule that was written directly as a key has no edit.
+        current = _version_of(self.schedule, versions[-1].at_unix_ms if versions else 0)
+        return Ledger(
+            [*versions, current],
+            self.firings,
+            progress_of(self.state),
+            complete_since(self.firings),
+            self._uncovering,
+        )
+
+    @cached_property
+    def timeline(self) -> Timeline:
+        """The scheduled times that it has had. This needs all its edits and runs."""
+        return Timeline(self.schedule.rule, self._versions, self.firings)
+
+    @cached_property
+    def _versions(self) -> list[RuleVersion]:
+        return [_version_of(edit.schedule, edit.at_unix_ms) for edit in self.edits if edit.schedule]
 
     @property
     def is_load(self) -> bool:
@@ -62,7 +90,7 @@ class Series:
 
     def at(self, due: int) -> Occurrence:
         """Return the occurrence that is scheduled at a time, assuming that there is one."""
-        occurrence = self.ledger.at(due)
+        occurrence = self.identities.at(due)
         if due in self._slot_of:
             return replace(occurrence, slot_unix_ms=self._slot_of[due])
         return replace(occurrence, slot_unix_ms=due) if due > self.now_unix_ms else occurrence
@@ -79,7 +107,7 @@ class Series:
         These are moves into the past. Edits below format level 4 wrote skips instead.
         """
         candidate_gaps = {Gap.move(slot, due): due for slot, due in self.moves.items()}
-        for record in self.ledger.latest.values():
+        for record in self.identities.latest.values():
             if record.slot_unix_ms not in self.moves:
                 candidate_gaps[Gap.skip(record.slot_unix_ms)] = record.due_unix_ms
         return {
@@ -93,7 +121,7 @@ class Series:
     def latest_due(self) -> int | None:
         """Return the time of the most recent occurrence that is not in the future."""
         latest_by_rule = next(filter(self.exists, self._past_due_times()), None)
-        times = [latest_by_rule, *self.ledger.by_due, *self._runs]
+        times = [latest_by_rule, *self.identities.by_due, *self._runs]
         past_times = sorted((due for due in times if due and due <= self.now_unix_ms), reverse=True)
         return next(filter(self.exists, past_times), None)
 
@@ -103,11 +131,11 @@ class Series:
 
     def exists(self, due: int) -> bool:
         """Tell whether an occurrence is scheduled at a time, even a skipped or dropped one."""
-        record = self.ledger.by_due.get(due)
+        record = self.identities.by_due.get(due)
         if record and (due <= self.now_unix_ms or record.status == "dropped"):
             return True
         if due in self._runs:
-            return self.ledger.of_run(due).due_unix_ms == due
+            return self.identities.of_run(due).due_unix_ms == due
         for edit in self.edits:
             if edit.at_unix_ms >= due and any(
                 due == changed_occurrence.was_unix_ms for changed_occurrence in edit.occurrences
@@ -119,17 +147,17 @@ class Series:
     def moved_to(self, due: int) -> int | None:
         """Return the current time of the occurrence that was due at a past time, if it moved."""
         if due in self._runs:
-            current_due = self.ledger.of_run(due).due_unix_ms
+            current_due = self.identities.of_run(due).due_unix_ms
             return None if current_due == due else current_due
-        for record in reversed(self.ledger.latest.values()):
-            if due in self.ledger.former_times[record.id] and not self.exists(due):
+        for record in reversed(self.identities.latest.values()):
+            if due in self.identities.former_times[record.id] and not self.exists(due):
                 return record.due_unix_ms
         return None
 
     def original_time(self, due: int) -> int:
         """Return `due`, unless an edit skipped it because its occurrence ran at another time."""
-        record = self.ledger.of_former_time(due)
-        if record is None or record.slot_unix_ms != due or due in self.ledger.by_due:
+        record = self.identities.of_former_time(due)
+        if record is None or record.slot_unix_ms != due or due in self.identities.by_due:
             return due
         has_run = record.ran_unix_ms == record.due_unix_ms
         rule = (self.version_at(due) or self.schedule).rule
@@ -137,14 +165,8 @@ class Series:
 
     def was_stopped(self, due: int) -> bool:
         """Tell whether a skip, a pause or an edit was meant to keep an occurrence from running."""
-        version = self.version_at(due) or self.schedule
-        return (
-            version.paused
-            or is_in_pause(version.rule, due)
-            or is_skipped(version.rule, due)
-            or is_skipped(self.schedule.rule, due)
-            or self.ledger.at(due).status == "dropped"
-        )
+        fate, _ = self.ledger.fate_of(due)
+        return fate in (Fate.SKIPPED, Fate.PAUSED) or self.identities.at(due).status == "dropped"
 
     def is_undecided(self, due: int) -> bool:
         """Tell whether the time of an occurrence has come, but the steward has not seen it yet."""
@@ -157,7 +179,11 @@ class Series:
         """Tell whether an occurrence has had its run, or gets one whatever an edit does."""
         if due > self.now_unix_ms:
             return False
-        if due in self._runs or self.ledger.at(due).ran_unix_ms == due or is_owed(self.state, due):
+        if (
+            due in self._runs
+            or self.identities.at(due).ran_unix_ms == due
+            or is_owed(self.state, due)
+        ):
             return True
         return self.schedule.keeps_overdue_times and self.is_undecided(due)
 
@@ -177,3 +203,13 @@ class Series:
         if due > self.now_unix_ms or not self.edits:
             return self.schedule
         return next((edit.schedule for edit in reversed(self.edits) if edit.at_unix_ms < due), None)
+
+
+def _version_of(schedule: Schedule, at_unix_ms: int) -> RuleVersion:
+    return RuleVersion.of(
+        schedule.rule,
+        at_unix_ms,
+        schedule.overlap.value,
+        schedule.covers,
+        is_paused=schedule.paused,
+    )

@@ -32,9 +32,9 @@ from coord.workers.jobs.queries.run_progress import RunProgress, read_progress
 from coord.workers.schedules.checks import REMEMBERED
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.message import details_of, text_of
-from coord.workers.schedules.occurrences.ledger import Ledger, id_text
+from coord.workers.schedules.occurrences.identities import Identities, id_text
 from coord.workers.schedules.pauses.gaps import is_skipped
-from coord.workers.schedules.queries.day_runs import read_runs
+from coord.workers.schedules.queries.day_runs import read_runs, refresh_late_runs
 from coord.workers.schedules.queries.day_texts import choose_samples, count_texts
 from coord.workers.schedules.queries.due_times import (
     DueTimeCache,
@@ -331,7 +331,10 @@ class DayList:
                     frequent.append(past.name)
                 else:
                     with_times.append((past, times))
-            await read_runs(self._job_space, [past for past, _ in with_times], whole_period)
+            listed = [past for past, _ in with_times]
+            await read_runs(self._job_space, listed, whole_period)
+            if period.after_unix_ms < self._job_space.timer.now_unix_ms():
+                await refresh_late_runs(self._job_space, listed)
             for past, times in with_times:
                 day_entries += entries(past, period, times)
                 is_history_trimmed = past.forgotten_unix_ms > period.after_unix_ms
@@ -392,7 +395,7 @@ class DayList:
     ) -> tuple[DueTime, ...]:
         """Return the lines of some entries with the progress of their runs."""
         runs = {
-            index: run_key(row.name, row.number, row.run.interval.due_unix_ms)
+            index: run_key(row.name, row.number, row.run.firing.due_unix_ms)
             for index, row in enumerate(rows)
             if row.run
         }
@@ -479,11 +482,13 @@ def _build_line(entry: Entry, past: ScheduleHistory, now_unix_ms: int) -> DueTim
     """Convert an entry to a public line, with its message, ID and deciding edit."""
     schedule = entry.settings.schedule() or _UNREADABLE
     run = entry.run
-    ledger = Ledger(past.versions)
+    identities = Identities(past.versions)
     due = entry.due_unix_ms
-    identity = ledger.at(entry.moved_to_unix_ms or due).id
+    identity = identities.at(entry.moved_to_unix_ms or due).id
     edit = (
-        None if run else _find_deciding_edit(entry, past, identity, ledger.former_times[identity])
+        None
+        if run
+        else _find_deciding_edit(entry, past, identity, identities.former_times[identity])
     )
     is_overdue = _is_overdue(entry, now_unix_ms)
     return DueTime(
@@ -492,23 +497,23 @@ def _build_line(entry: Entry, past: ScheduleHistory, now_unix_ms: int) -> DueTim
         text=text_of(schedule),
         details=details_of(schedule),
         at_unix_ms=entry.at_unix_ms,
-        due_unix_ms=run.interval.due_unix_ms if run and not due else due,
-        started_unix_ms=run.interval.fired_unix_ms if run else 0,
+        due_unix_ms=run.firing.due_unix_ms if run and not due else due,
+        started_unix_ms=run.firing.fired_unix_ms if run else 0,
         outcome=entry.outcome,
         note=_OVERDUE if is_overdue else entry.note,
         id=run.id if run and run.id != NO_PIPELINE else None,
-        cause=run.interval.cause if run else None,
+        cause=run.firing.cause if run else None,
         is_removed=past.versions[-1].timing is None,
         ended_unix_ms=entry.ended_unix_ms,
         tags=schedule.job.tags,
         occurrence=id_text(entry.name, identity) if due else "",
-        original_unix_ms=identity if identity in ledger.latest and identity != due else 0,
+        original_unix_ms=identity if identity in identities.latest and identity != due else 0,
         moved_to_unix_ms=entry.moved_to_unix_ms,
         by=(edit.by or edit.user) if edit else "",
         why=edit.why if edit else "",
         is_overdue=is_overdue,
         runs=schedule.runs,
-        is_dropped=entry.outcome == "missed" and ledger.at(due).status == "dropped",
+        is_dropped=entry.outcome == "missed" and identities.at(due).status == "dropped",
     )
 
 

@@ -17,6 +17,7 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.schedules.queries.due_times import Period, ScheduleHistory, Started
 from coord.workers.schedules.scheduler.plan import AHEAD_MS_MAX
 from coord.workers.timetable.intervals import Interval
+from coord.workers.timetable.ledger import read_uncovering
 
 # For a period this recent, all later runs are cached too, so that later days need no read.
 RECENT_MS = 2 * DAY_MS
@@ -52,6 +53,19 @@ async def read_runs(job_space: JobSpace, pasts: Sequence[ScheduleHistory], perio
                     incomplete.append(past)
         unread = incomplete
         count = count * 4
+
+
+async def refresh_late_runs(job_space: JobSpace, pasts: Sequence[ScheduleHistory]) -> None:
+    """Read which of the cached runs have not covered the days that they merged."""
+    late_runs = [
+        (past, run) for past in pasts for run in past.runs if run.firing.merged_from_unix_ms
+    ]
+    named_runs = ((past.name, run) for past, run in late_runs)
+    selected = await read_uncovering(job_space.client, job_space.places, named_runs)
+    for past, run in late_runs:
+        if ((past.name, run.number) in selected) != (run.number in past.uncovering):
+            past.uncovering ^= {run.number}
+            past.reset_ledger()
 
 
 async def _read_last_runs(
@@ -97,6 +111,7 @@ def _try_store_runs(
             or after_unix_ms
             < (interval.stands_for_unix_ms or interval.due_unix_ms)
             <= until_unix_ms
+            or (oldest_unix_ms > after_unix_ms and (interval._rows or interval.merged_from_unix_ms))
         ):
             _, number, run_id = kv.key.rsplit(b"/", 2)
             runs_in_period.append(
@@ -115,5 +130,6 @@ def _try_store_runs(
             return False
     past.read = period
     past.runs = runs_in_period
+    past.reset_ledger()
     past.forgotten_unix_ms = oldest_unix_ms if is_history_trimmed else 0
     return True

@@ -4,7 +4,7 @@
 edit of a schedule creates a version, which is a `Settings`. A line has one of three sources:
 
 1. A recorded run. It is shown with the version that it was started from.
-2. A scheduled time without a run. It follows from the version that applied at that time.
+2. A scheduled time without a run. The ledger says why it has none.
 3. An `Occurrence`, the *record* that an edit stores for a planned run that it moves or drops. Its
    `was_unix_ms` is the time before the edit, and `due_unix_ms` the time after it. Its *slot* is the
    time that the rule names for it, before the calendar, skips and moves apply.
@@ -12,7 +12,6 @@ edit of a schedule creates a version, which is a `Settings`. A line has one of t
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from itertools import pairwise
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -20,9 +19,10 @@ import msgspec
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields.unknown_fields import Decoder
 from coord.workers.jobs.run_info import RunStatus
+from coord.workers.schedules.fate_names import FATE_NAMES
 from coord.workers.schedules.message import searched_text, text_of
 from coord.workers.schedules.occurrences.slots import pattern_of
-from coord.workers.schedules.pauses.gaps import gaps_of, is_skipped, without_stops
+from coord.workers.schedules.pauses.gaps import is_skipped, without_stops
 from coord.workers.schedules.schedule import (
     Edit,
     Occurrence,
@@ -31,18 +31,18 @@ from coord.workers.schedules.schedule import (
     ScheduleState,
     decode,
 )
-from coord.workers.schedules.scheduler.pending_intervals import is_owed
+from coord.workers.schedules.scheduler.ledger_rows import progress_of
 from coord.workers.timetable.days import first_due_times
 from coord.workers.timetable.intervals import Interval
+from coord.workers.timetable.ledger import Fate, Ledger
 from coord.workers.timetable.rules import Rule
-from coord.workers.timetable.times import is_due, is_in_pause, late_skips
+from coord.workers.timetable.timeline import RuleVersion
+from coord.workers.timetable.times import is_due, is_in_pause
 
 Outcome = Literal["planned", "paused", "skipped", "moved", "missed"] | RunStatus
-_OVERLAPPED = "the previous run had not ended"
 _PASSED = "it was moved to a time that had passed"
 _DROPPED = "an edit removed this time"
-_FORGOTTEN = "it is older than the run history"
-_LATE = "no run could be started in time"
+_UNDECIDED = (Fate.PLANNED, Fate.POSTPONED, Fate.WAITING)
 
 
 class Period(NamedTuple):
@@ -152,7 +152,7 @@ class Started(msgspec.Struct, frozen=True, gc=False):
     number: int
     id: str
     revision: int
-    interval: Interval
+    firing: Interval
 
 
 class ScheduleHistory(msgspec.Struct, gc=False):
@@ -162,7 +162,9 @@ class ScheduleHistory(msgspec.Struct, gc=False):
         name, state: the name and the state of the schedule.
         revision: the revision of the state, which every edit and every run changes.
         versions: the edits, oldest first.
-        runs: the runs that were due or started within `read`.
+        runs: the runs that were due or started within `read`, and the later ones that have merged
+            times or have rows of the ledger; newest first.
+        uncovering: see `Ledger`. It can change while the state does not.
         read: the period whose runs are cached; None if no runs were read.
         forgotten_unix_ms: runs up to this time may have been trimmed from the history.
         recorded: the period in which the records of the edits add or change lines, if any.
@@ -176,10 +178,37 @@ class ScheduleHistory(msgspec.Struct, gc=False):
     read: Period | None = None
     forgotten_unix_ms: int = 0
     recorded: Period | None = None
+    uncovering: frozenset[int] = frozenset()
+    _ledger: Ledger[Started] | None = None
 
     def __post_init__(self) -> None:
         if len(self.versions) > 1 and (times := [*_exceptional_times(self.versions)]):
             self.recorded = Period(min(times) - 1, max(times))
+
+    @property
+    def ledger(self) -> Ledger[Started]:
+        """The ledger for the times within `read`."""
+        if self._ledger is None:
+            versions = [
+                RuleVersion.of(
+                    timing.rule,
+                    version.since_unix_ms,
+                    timing.overlap.value,
+                    timing.covers,
+                    is_paused=timing.paused,
+                )
+                for version in self.versions
+                if (timing := version.timing)
+            ]
+            progress = progress_of(self.state)
+            self._ledger = Ledger(
+                versions, self.runs[::-1], progress, self.forgotten_unix_ms, self.uncovering
+            )
+        return self._ledger
+
+    def reset_ledger(self) -> None:
+        """Call this after changing a field that the ledger is built from."""
+        self._ledger = None
 
 
 class Entry(msgspec.Struct, gc=False):
@@ -213,7 +242,7 @@ class Entry(msgspec.Struct, gc=False):
     @property
     def due_unix_ms(self) -> int:
         """The scheduled time of its occurrence; 0 for an additional run."""
-        return self.run.interval.occurrence_unix_ms if self.run else self.at_unix_ms
+        return self.run.firing.occurrence_unix_ms if self.run else self.at_unix_ms
 
 
 class DueTimeCache(dict[Rule, tuple[int, ...] | None]):
@@ -262,9 +291,9 @@ def entries(past: ScheduleHistory, period: Period, times: dict[int, Settings]) -
     last_number_by_due = dict[int, int]()
     after_unix_ms, until_unix_ms = period
     for run in past.runs:
-        stands_for = run.interval.stands_for_unix_ms
-        due = stands_for or run.interval.due_unix_ms
-        listed_unix_ms = due if after_unix_ms < due <= until_unix_ms else run.interval.fired_unix_ms
+        stands_for = run.firing.stands_for_unix_ms
+        due = stands_for or run.firing.due_unix_ms
+        listed_unix_ms = due if after_unix_ms < due <= until_unix_ms else run.firing.fired_unix_ms
         if after_unix_ms < listed_unix_ms <= until_unix_ms and (
             settings := _settings_at_start(past, run)
         ):
@@ -280,7 +309,7 @@ def entries(past: ScheduleHistory, period: Period, times: dict[int, Settings]) -
                 )
             )
             # An additional run, or one of a single stage, does not count for a scheduled time.
-            if stands_for or run.interval.is_decisive:
+            if stands_for or run.firing.is_decisive:
                 last_number_by_due[due] = max(run.number, last_number_by_due.get(due, 0))
     # Mark the runs whose scheduled time has a later run. If each time has one line, there are none.
     for line in lines if len(lines) > len(last_number_by_due) else ():
@@ -288,7 +317,14 @@ def entries(past: ScheduleHistory, period: Period, times: dict[int, Settings]) -
             line.is_followed = line.number < last_number_by_due[line.due_unix_ms]
     for due, settings in times.items():
         if due not in last_number_by_due:
-            lines.append(Entry(due, past.name, 0, *_explain_time_without_run(past, due, settings)))
+            fate, _ = past.ledger.fate_of(due)
+            outcome, _, note = FATE_NAMES[fate]
+            # A run that has yet to start will get the current settings.
+            is_open = fate in _UNDECIDED or (
+                fate is Fate.PAUSED and due > past.state.settled_unix_ms
+            )
+            shown = past.versions[-1] if is_open and past.versions[-1].timing else settings
+            lines.append(Entry(due, past.name, 0, shown, outcome, note))
     if past.recorded and past.recorded.overlaps(period):
         return _with_records(past, period, lines)
     return lines
@@ -357,8 +393,8 @@ def _entry_for_record(past: ScheduleHistory, version: Settings, record: Occurren
     """Return the line for an occurrence that an edit has dropped or moved into the past."""
     due = record.due_unix_ms
     entry = partial(Entry, due, past.name, 0, version)
-    if due <= past.forgotten_unix_ms:
-        return entry("unknown", _FORGOTTEN)
+    if past.ledger.is_forgotten(due):
+        return entry("unknown", FATE_NAMES[Fate.UNKNOWN].note)
     if record.status == "dropped":
         return entry(_dropped_outcome(version, record), _DROPPED, is_dropped=True)
     if version.timing and is_skipped(version.timing.rule, due):
@@ -387,46 +423,3 @@ def _settings_at_start(past: ScheduleHistory, run: Started) -> Settings | None:
         if version.revision < run.revision and version.timing:
             return version
     return None
-
-
-def _was_skipped_late(past: ScheduleHistory, due: int) -> bool:
-    """Tell whether an edit skipped a scheduled time when it was already overdue."""
-    for new, old in pairwise(reversed(past.versions)):
-        if new.since_unix_ms < due:
-            break
-        if new.timing and old.timing:
-            skips = late_skips(old.timing.rule, new.timing.rule, new.since_unix_ms)
-            if any(gap.covers(due) for gap in skips):
-                return True
-    return False
-
-
-def _explain_time_without_run(
-    past: ScheduleHistory, due: int, version_at_due: Settings
-) -> tuple[Settings, Outcome, str]:
-    """Return the version to show, the outcome and the note for a time that has no run."""
-    state = past.state
-    current = past.versions[-1]
-    assert version_at_due.timing is not None
-    # An owed time is overdue, and its run has yet to start.
-    if state.owed and current.timing and is_owed(state, due):
-        return current, "waiting", "for the previous run, or for the end of a pause"
-    for gap in gaps_of(version_at_due.timing.rule):
-        if gap.stops(due):
-            return version_at_due, "skipped" if gap.kind == "skip" else "paused", ""
-    if version_at_due is not current and _was_skipped_late(past, due):
-        return version_at_due, "skipped", ""
-    # The scheduler has not yet decided about the times after `settled_unix_ms`.
-    if due > state.settled_unix_ms and current.timing:
-        if current.timing.paused and current.timing.overlap is Overlap.QUEUE_ALL:
-            return current, "paused", "it will run when the schedule is resumed"
-        return current, "paused" if current.timing.paused else "planned", ""
-    if due <= past.forgotten_unix_ms and not version_at_due.timing.paused:
-        return version_at_due, "unknown", _FORGOTTEN
-    if version_at_due.timing.paused:
-        return version_at_due, "paused", ""
-    if version_at_due.timing.overlap is Overlap.MERGE:
-        return version_at_due, "skipped", "it was merged into a later run"
-    # The state has only totals, so name each cause that has ever applied to this schedule.
-    causes = [_LATE] * bool(state.missed) + [_OVERLAPPED] * bool(state.skipped)
-    return version_at_due, "missed", ", or ".join(causes)

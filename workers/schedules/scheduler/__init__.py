@@ -16,6 +16,7 @@ failing_runs                     retries a failing run early when the next one h
 approval_turns                   lets other runs start while one waits for an approval
 beat_queues                      postpones the schedules of a Celery beat that has stopped
 periods                          the period that a new run covers
+ledger_rows                      records why a step or an edit has dropped scheduled times
 misses                           records missed scheduled times until they are run
 deadlines, expiry                reports late runs; deletes a schedule after its last run
 unfinished_runs                  finds and cancels unfinished runs

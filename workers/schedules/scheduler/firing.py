@@ -57,8 +57,9 @@ from coord.workers.schedules.schedule import (
     encode,
     rule_header,
 )
-from coord.workers.schedules.scheduler.merging import merges_days
+from coord.workers.schedules.scheduler.ledger_rows import with_step_rows
 from coord.workers.schedules.scheduler.misses import (
+    KEPT_MS,
     build_catch_up_ops,
     build_delete_misses_op,
     build_trim_expired_ops,
@@ -247,7 +248,7 @@ def take(
         # The cache may be behind. No run must be skipped or delayed for a job that has ended.
         compare.append(_still_active_guard(places, schedule, known.standing))
     steps += build_deadline_ops(places, schedule, known.state or plan.state, plan.state)
-    state = plan.state
+    state = with_step_rows(known.state or plan.state, plan.state, plan.missed_unix_ms)
     retry_by_pipeline = {retry.pipeline: retry for retry in retries}
     for interval in plan.fires:
         run_txn, state = _build_run_txn(
@@ -496,7 +497,7 @@ def _build_run_info(snapshot: ScheduleSnapshot, number: int, interval: Interval)
         number=number,
         cause=interval.cause.value,
         covered=interval.covered,
-        _merges_days=schedule.pipeline is None and merges_days(interval, rule.zone),
+        _notes_reads=interval.merges_days(rule.zone),
     )
 
 
@@ -596,7 +597,15 @@ def _build_run_txn(
     # Record the run in the schedule's history.
     has_params = interval.is_requested and (schedule.params or interval.params)
     params = (interval.params or {}) if has_params else None
-    record = msgspec.structs.replace(interval, fired_unix_ms=now_unix_ms, params=params)
+    record = msgspec.structs.replace(
+        interval,
+        fired_unix_ms=now_unix_ms,
+        params=params,
+        _rows=state._rows,
+        _notes_reads=info._notes_reads,
+    )
+    if info._notes_reads and not interval.is_requested:  # its jobs add keys under that prefix
+        steps += (build_delete_misses_op(places, schedule.name, now_unix_ms - KEPT_MS),)
     steps += (
         _put_with_run_id(
             interval, places.fired_run(schedule.name, info.number) + job_id_prefix, encode(record)
@@ -607,6 +616,7 @@ def _build_run_txn(
         firings=info.number,
         backfilled=state.backfilled + (is_backfill or interval.cause is Cause.RECOMPUTE),
         holder=state.holder if overlap else _next_holder(state, record),
+        _rows=(),
     )
     return PendingTxn(compare, steps), new_state
 
@@ -618,7 +628,11 @@ def _next_holder(state: ScheduleState, started: Interval) -> Interval | None:
     """
     is_delayed = started.cause is Cause.BUFFERED and state.holder is not None
     is_awaited = started.is_for_the_past or is_delayed
-    return msgspec.structs.replace(started, params=None, covered=None) if is_awaited else None
+    return (
+        msgspec.structs.replace(started, params=None, covered=None, _rows=())
+        if is_awaited
+        else None
+    )
 
 
 def _build_trim_history_ops(

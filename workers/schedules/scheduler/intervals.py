@@ -1,9 +1,6 @@
-"""Lists the intervals of a schedule, each with what its stored record and its outcome say.
+"""Lists the intervals of a schedule, each with its fate and the outcome of its last run."""
 
-An interval that is neither owed nor has had a run has no record; it follows from the rules.
-"""
-
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Literal
 
@@ -11,12 +8,13 @@ from attrs import frozen
 
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.run_info import RunStatus, local_time
+from coord.workers.schedules.fate_names import FATE_NAMES
 from coord.workers.schedules.schedule import Overlap, StartedId
 from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
-from coord.workers.schedules.scheduler.pending_intervals import is_owed, pending_backfill_intervals
+from coord.workers.schedules.scheduler.pending_intervals import pending_backfill_intervals
 from coord.workers.schedules.scheduler.runs import read_runs
-from coord.workers.timetable.intervals import Fired, last_runs, runs_for
-from coord.workers.timetable.times import is_in_pause
+from coord.workers.timetable.intervals import Fired
+from coord.workers.timetable.ledger import Fate, Ledger
 
 IntervalState = RunStatus | Literal["owed", "missing"]
 FAILED = frozenset({"failed", "cancelled", "expired"})
@@ -69,77 +67,50 @@ class IntervalRecord:
 async def read_intervals(
     job_space: JobSpace,
     snapshot: ScheduleSnapshot,
-    firings: Sequence[Fired],
+    ledger: Ledger[Fired],
     starts: Mapping[int, int],
 ) -> list[IntervalRecord]:
     """Return a record for each scheduled time in `starts`, which maps it to its start.
 
-    `firings` must have been read after the snapshot. Otherwise a run that starts between the two
-    reads appears to be missing.
+    The ledger's runs must have been read after the snapshot. Otherwise a run that starts between
+    the two reads appears to be missing.
     """
     schedule = snapshot.schedule
-    state = snapshot.state
     backfill = snapshot.backfill
-    assert state is not None
-    last_run_by_due = runs_for(last_runs(firings), starts)
-    distinct_runs = {fired.number: fired for fired in last_run_by_due.values()}
-    runs = {
-        run.due_unix_ms: run
-        for run in await read_runs(job_space, schedule, list(distinct_runs.values()))
-    }
-    # Merged times share one record, under the time of their run if that is asked for.
-    starts = dict(starts)
-    for due, fired in list(last_run_by_due.items()):
-        run = runs.get(fired.firing.due_unix_ms)
-        if schedule.overlap is not Overlap.MERGE and run and run.state in FAILED:
-            # Its rerun will be for its own time only, so the earlier times are missing.
-            if due != fired.firing.due_unix_ms:
-                del last_run_by_due[due]
-        elif due != fired.firing.due_unix_ms and fired.firing.due_unix_ms in starts:
-            del starts[due]
-        elif fired.firing.merged_from_unix_ms:
-            starts[due] = fired.firing.previous_unix_ms or starts[due]
-    backfill_intervals = (
+    zone = schedule.rule.zone
+    fates = {due: ledger.fate_of(due) for due in starts}
+    fired_runs = {fired.number: fired for _, fired in fates.values() if fired}
+    runs = {run.number: run for run in await read_runs(job_space, schedule, [*fired_runs.values()])}
+    pending = (
         pending_backfill_intervals(backfill, schedule.rule)
         if backfill and not backfill.paused
         else ()
     )
-    backfill_by_due = {interval.due_unix_ms: interval for interval in backfill_intervals}
-    complete_unix_ms = complete_since(firings)
-    zone = schedule.rule.zone
-    will_decide = not schedule.paused or schedule.owes_pauses
-
-    def build_record(due: int, start: int) -> IntervalRecord:
-        run = runs.get(last_run_by_due[due].firing.due_unix_ms) if due in last_run_by_due else None
+    backfill_by_due = {interval.due_unix_ms: interval for interval in pending}
+    records = []
+    for due, (fate, fired) in fates.items():
+        start = starts[due]
+        run = runs[fired.number] if fired and fate is not Fate.UNCOVERED else None
+        if fired and run and run.state in FAILED and schedule.overlap is not Overlap.MERGE:
+            run = run if fate is Fate.STARTED else None  # its rerun will be for its own time only
+        elif fired and run and fired.firing.merged_from_unix_ms:
+            if fate is Fate.MERGED and run.due_unix_ms in starts:
+                continue  # merged times share the record of their run
+            start = fired.firing.previous_unix_ms or start
         if due in backfill_by_due and (run is None or run.state in FAILED):
-            return IntervalRecord(start, due, zone, "owed", backfill_by_due[due].params)
-        if run:
-            params = last_run_by_due[due].firing.params
-            if params is None and not (
-                schedule.params and last_run_by_due[due].firing.is_requested
-            ):
+            records.append(IntervalRecord(start, due, zone, "owed", backfill_by_due[due].params))
+        elif fired and run:
+            params = fired.firing.params
+            if params is None and not (schedule.params and fired.firing.is_requested):
                 params = {}
-            return IntervalRecord(
-                start_unix_ms=start,
-                due_unix_ms=due,
-                zone=zone,
-                state=run.state,
-                params=params,
-                id=run.id,
-                error=run.error,
-                is_rejected=run.is_rejected,
+            records.append(
+                IntervalRecord(
+                    start, due, zone, run.state, params, run.id, run.error, "", run.is_rejected
+                )
             )
-        will_start = is_owed(state, due) or (will_decide and due > state.settled_unix_ms)
-        if will_start and not is_in_pause(schedule.rule, due):
-            return IntervalRecord(start, due, zone, "owed", {})
-        interval_state: IntervalState = "missing" if due > complete_unix_ms else "unknown"
-        return IntervalRecord(start, due, zone, interval_state, {})
-
-    return [build_record(due, start) for due, start in starts.items()]
-
-
-def complete_since(firings: Sequence[Fired]) -> int:
-    """Return the time after which the history has the runs of all scheduled times."""
-    numbers = {0, *(fired.number for fired in firings)}
-    after_gaps = (fired for fired in firings if fired.number - 1 not in numbers)
-    return max((fired.firing.fired_unix_ms for fired in after_gaps), default=0)
+        else:
+            _, state, note = FATE_NAMES[fate]
+            state = "unknown" if state == "missing" and ledger.is_forgotten(due) else state
+            error = note if fate is Fate.UNCOVERED else ""
+            records.append(IntervalRecord(start, due, zone, state, {}, error=error))
+    return records

@@ -4,9 +4,9 @@ The run is for the last of these times, and its interval begins where that of th
 Times are merged only if their intervals touch, so a pause stays a gap. With `covers`, they must
 also have the same period.
 
-Without `covers`, a pipeline gets at least one run for each day, because its gates and stages
-describe the input of one day. A job gets one run, which refuses to name its day if it has merged
-whole days.
+Without `covers`, there is one run even for several days. The earlier days are holes unless that run
+reads its interval; see `timetable.ledger`. Only a pipeline that waits for queues, run times or other
+runs gets a run for each day, because those gates describe the input of one day.
 
 A pipeline that counts successes merges no times without `covers`. The count is that of one
 interval, so a part of the input of a merged run would reach it.
@@ -14,8 +14,8 @@ interval, so a part of the input of a merged run would reach it.
 
 from msgspec.structs import replace
 
+from coord.workers.gates.partitions import partition_leaves
 from coord.workers.gates.windows import counted_leaves, success_queues
-from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.schedule import Owed, Schedule, ScheduleState
 from coord.workers.schedules.scheduler.pending_intervals import without_first_owed
 from coord.workers.timetable.coverage import parse_covers
@@ -28,7 +28,7 @@ def take_merged(state: ScheduleState, schedule: Schedule) -> tuple[ScheduleState
     if not schedule.covers and _counts_successes(schedule):
         return without_first_owed(state), first
     rule = schedule.rule
-    covers = schedule.covers or ("same day" if schedule.pipeline else "")
+    covers = schedule.covers or ("same day" if _waits_for_its_day(schedule) else "")
     coverage = parse_covers(covers) if covers else None
 
     def has_same_period(span: Owed) -> bool:
@@ -54,13 +54,11 @@ def take_merged(state: ScheduleState, schedule: Schedule) -> tuple[ScheduleState
     return state, replace(first, due_unix_ms=last_unix_ms, merged_from_unix_ms=first.due_unix_ms)
 
 
-def merges_days(run: Interval, zone: str) -> bool:
-    """Tell whether a run stands for a day that has no run of its own, and for a later day."""
-    if run.covered or not run.merged_from_unix_ms or run.previous_unix_ms is None:
-        return False
-    times = run.previous_unix_ms, run.merged_from_unix_ms, run.due_unix_ms
-    previous_day, first_day, last_day = (local_time(time, zone).date() for time in times)
-    return first_day < last_day and (last_day - previous_day).days > 1
+def _waits_for_its_day(schedule: Schedule) -> bool:
+    pipeline = schedule.pipeline
+    return pipeline is not None and (
+        pipeline.has_run_times or any(partition_leaves(stage.gate) for stage in pipeline.stages)
+    )
 
 
 def _counts_successes(schedule: Schedule) -> bool:

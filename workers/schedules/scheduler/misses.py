@@ -64,11 +64,13 @@ class Missed:
         rows: its outages.
         made_up: the scheduled times for which a run was requested since.
         older_unix_ms: the last scheduled time that a steward of 0.6.0 has missed; 0 for none.
+        day_readers: the number of each late run that has read only its day, by its time.
     """
 
     rows: list[Misses] = Factory(list)
     made_up: set[int] = Factory(set)
     older_unix_ms: int = 0
+    day_readers: dict[int, int] = Factory(dict)
 
     def left(self, *run: int) -> tuple[int, int]:
         """Return the count and the latest of the times that are still missed; (0, 0) for none.
@@ -93,7 +95,11 @@ def decode_missed(places: SchedulePlaces, kvs: Iterable[KeyValue]) -> dict[str, 
         with suppress(ValueError):  # not a key of ours
             if kv.key.startswith(misses_prefix):
                 name, due, *mark = kv.key.removeprefix(misses_prefix).decode().split("/")
-                if mark:
+                if mark == ["day"]:
+                    missed_by_name[name].day_readers[int(due, 16)] = int(kv.value)
+                elif mark == ["interval"]:  # its key sorts after that of the day
+                    missed_by_name[name].day_readers.pop(int(due, 16), None)
+                elif mark:
                     missed_by_name[name].made_up.add(int(due, 16))
                 elif outage := decode_as(kv.value, Misses):
                     missed_by_name[name].rows.append(outage)

@@ -363,6 +363,9 @@ class Repairs:
         """Return the first run that has, or may have, recorded steps for an interval."""
         for other_run in self._overlapping_runs(last, own_run.number if own_run else 0):
             (run,) = await read_runs(self._job_space, self._schedule, [other_run])
+            is_included = other_run.firing.includes(last.due_unix_ms)
+            if is_included and (last.state, run.state) == ("missing", "done"):
+                continue  # a late run, whose steps were only for its own day
             due = iso(run.due_unix_ms, run.zone)
             text = f"The steps belong to {run.id}, for the overlapping {due}"
             if steps := await self._read_steps(

@@ -20,6 +20,7 @@ from coord.workers.pipelines.store import stage_names
 from coord.workers.schedules import stop_runs
 from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.edits.history import last_schedule
+from coord.workers.schedules.edits.occurrence_status import read_series
 from coord.workers.schedules.keys import FIRINGS_KEPT
 from coord.workers.schedules.manual_runs import days, lookup, run_arguments, single_run
 from coord.workers.schedules.manual_runs.lookup import known_schedule
@@ -387,9 +388,8 @@ class ScheduleRuns(ScheduleReads):
         context = self._context
         now_unix_ms = context.timer.now_unix_ms()
         after, until = run_arguments.period(first or iso(0), last, schedule.rule.zone, now_unix_ms)
-        firings = await read_firings(context.client, context.places, schedule.name)
-        history = await self.history(schedule.name)
-        return find_skipped_intervals(schedule, history, firings, after, min(until, now_unix_ms))
+        series = await read_series(self.job_space, schedule, all_runs=True)
+        return find_skipped_intervals(series, after, min(until, now_unix_ms))
 
     async def unended(self, name: str) -> tuple[RunRecord, ...]:
         """Return the waiting and running runs in a schedule's history, even if it was removed."""

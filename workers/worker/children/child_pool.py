@@ -40,6 +40,7 @@ from coord.workers.child_protocol import (
     Recall,
     RequestLog,
     RunJob,
+    RunRead,
     Stopped,
     ToFlow,
 )
@@ -83,6 +84,10 @@ class PoolOwner(Protocol):
 
     def on_outcomes(self, answers: Sequence[Answer]) -> None:
         """Called when attempts have ended."""
+        ...
+
+    def on_run_read(self, held: HeldJob, read: RunRead) -> None:
+        """Called when a job has read the times of its late run."""
         ...
 
     def on_started(self, held: HeldJob) -> None:
@@ -749,6 +754,11 @@ class ChildPool:
             return [(held, outcome)]
         self.calls.remove(held)
         return list(held.ended(outcome))
+
+    def on_run_read(self, held: HeldJob, read: RunRead) -> None:
+        """Tell the owner that a job has read the times of its late run."""
+        if self.owner is not None:
+            self.owner.on_run_read(held, read)
 
     def on_started(self, held: HeldJob) -> None:
         """Tell the owner that a rate-limited job has started."""

@@ -47,6 +47,7 @@ from coord.workers.child_protocol import (
     ProgressReport,
     Recalled,
     RequestStack,
+    RunRead,
     SpawnPage,
     Spoiled,
     Stack,
@@ -134,6 +135,10 @@ class ChildOwner(Protocol):
 
     def on_idle(self, child: ChildProcess) -> None:
         """The child has answered that no thread or program of it is working."""
+        ...
+
+    def on_run_read(self, held: HeldJob, read: RunRead) -> None:
+        """A job has read the times of its late run."""
         ...
 
     def on_started(self, held: HeldJob) -> None:
@@ -609,6 +614,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self._owner.on_progress(held, event)
         elif isinstance(event, Started):
             self._owner.on_started(held)
+        elif isinstance(event, RunRead):
+            self._owner.on_run_read(held, event)
         elif isinstance(event, LogChunk):
             self._owner.on_log(held, event)
         elif isinstance(event, SpawnPage):

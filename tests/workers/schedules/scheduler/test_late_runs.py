@@ -5,8 +5,9 @@ from itertools import pairwise
 
 import pytest
 
-from coord.workers import App, Context, Kit
+from coord.workers import App, Context, Flow, Kit, PipelineBuilder
 from coord.workers.schedules.scheduler.chore import BATCH_SCHEDULES
+from tests.workers.pipelines.sales import doctor
 from tests.workers.schedules.scheduler.test_merging import without_workers
 
 pytestmark = pytest.mark.quick
@@ -69,3 +70,69 @@ def test_waiting_times_can_be_skipped_after_an_edit_and_a_pause(overlap, skipped
     assert [f"{end:%H:%M}" for _, end in intervals] == wanted[-2 if overlap == "merge" else 0 :]
     assert {outcomes[number - 1] for number in skipped} == {"skipped"}
     assert all(earlier[1] == later[0] for earlier, later in pairwise(intervals))
+
+
+def declare_billing(app, kind, read):
+    """Declare daily work of some kind that calls `read` with its run; return the days it got."""
+    days = []
+
+    def bill(run) -> None:
+        read(run)
+        days.append(datetime.fromtimestamp(run.due_unix_ms / 1000, UTC).day)
+
+    @app.job
+    def job(ctx: Context) -> None:
+        bill(ctx.run)
+
+    @app.job
+    def spawning(ctx: Context) -> None:
+        ctx.spawn(job.call())
+
+    @app.job
+    def durable(flow: Flow) -> None:
+        run = flow.run
+
+        def charge() -> None:
+            bill(run)
+
+        flow.step(charge)
+        flow.sleep(1)
+
+    pipeline = PipelineBuilder("billing")
+    pipeline.stage(job)()
+    work = {"job": job, "spawning": spawning, "durable": durable, "pipeline": pipeline.build()}
+    app.periodic("0 3 * * *", work[kind], name="billing")
+    return days
+
+
+@pytest.mark.parametrize("kind", ["job", "spawning", "durable", "pipeline"])
+@pytest.mark.parametrize(
+    ("read", "holes", "is_reported"),
+    [
+        pytest.param(lambda run: run.day, [2, 3], True, id="day"),
+        pytest.param(lambda run: run.due, [2, 3], True, id="due"),
+        pytest.param(str, [2, 3], False, id="nothing"),
+        pytest.param(lambda run: (run.day, run.interval), [], False, id="interval"),
+    ],
+)
+def test_earlier_days_are_holes_unless_the_late_run_reads_its_interval(
+    kind, read, holes, is_reported
+):
+    app = App()
+    days = declare_billing(app, kind, read)
+    with Kit(app, start=START, check_flows=False) as kit:
+        kit.advance(hours=4)
+        kit.advance(days=3, workers=False)
+        kit.advance(days=1)
+        assert days == [1, 4, 5]
+        assert [hole.due.day for hole in kit.schedules.intervals("billing", holes=True)] == holes
+        (line,) = kit.schedules.day("2026-01-02").due_times
+        assert line.outcome == ("missed" if holes else "skipped")
+        reports = [finding.text for finding in doctor(kit, "schedule")]
+        assert ["2026-01-03" in text for text in reports] == [True] * is_reported
+
+        kit.schedules.start_backfill("billing", START, missing=True)
+        kit.advance(minutes=1)
+        assert days == [1, 4, 5, *holes]
+        assert not kit.schedules.intervals("billing", holes=True)
+        assert not doctor(kit, "schedule")

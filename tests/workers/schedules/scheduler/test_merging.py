@@ -40,6 +40,7 @@ class Loader:
         def load(ctx: Context) -> None:
             if self.error:
                 raise self.error
+            assert ctx.run.interval  # a late run covers its earlier days only if it reads this
             self.runs.append(ctx.run)
 
         self.load = load
@@ -371,8 +372,8 @@ def test_each_late_hour_waits_for_its_own_partitions():
     loader.assert_no_gaps()
 
 
-@pytest.mark.parametrize("gate", [None, RunDone("load")])
-def test_a_pipeline_merges_only_the_times_of_one_day(gate):
+@pytest.mark.parametrize(("gate", "days"), [(None, [3]), (RunDone("load"), [1, 2, 3])])
+def test_a_pipeline_runs_once_unless_its_gates_wait_for_a_day(gate, days):
     loader = Loader()
 
     @loader.app.job
@@ -385,39 +386,15 @@ def test_a_pipeline_merges_only_the_times_of_one_day(gate):
         loader.app.schedule("report", "0 * * * *", report.build())
         without_workers(kit, days=2, hours=8)
         kit.advance(minutes=1)
-    assert [run.day.day for run in loader.runs] == [1, 2, 3]
+    assert [run.day.day for run in loader.runs] == days
     loader.assert_no_gaps()
-
-
-def test_a_job_for_one_date_fails_instead_of_skipping_merged_days():
-    app = App()
-    billed = []
-
-    @app.job
-    def bill(ctx: Context) -> None:
-        billed.append(ctx.run.day.day)
-
-    with Kit(app, start=START) as kit:
-        app.schedule("bill", "0 3 * * *", bill)
-        kit.advance(hours=4)
-        without_workers(kit, days=3)
-        kit.advance(days=1)
-        assert billed == [1, 5]
-        failed = app.schedules.intervals("bill", START)[1]
-        assert (failed.state, failed.due.day) == ("failed", 4)
-        assert "several missed days" in failed.error
-
-        app.schedule("bill", "0 3 * * *", bill, overlap="queue_all")
-        app.schedules.start_backfill("bill", "2026-01-01")
-        kit.advance(minutes=1)
-    assert billed == [1, 5, 2, 3, 4]
 
 
 @pytest.mark.parametrize(
     ("rule", "covers", "hours", "day"),
     [("0 * * * *", "", 30, 2), ("0 3 * * *", "", 30, 2), ("0 3 * * *", "previous month", 80, 4)],
 )
-def test_a_late_run_has_a_day_unless_it_leaves_out_another(rule, covers, hours, day):
+def test_a_late_run_has_the_day_of_its_latest_time(rule, covers, hours, day):
     loader = Loader()
     with Kit(loader.app, start=START) as kit:
         loader.app.schedule("load", rule, loader.load, **({"covers": covers} if covers else {}))

@@ -33,7 +33,7 @@ class Recording(Protocol):
         """The occurrences that the edit changed."""
 
 
-class Ledger:
+class Identities:
     """An index of the occurrences that edits have changed. Pass the oldest edit first.
 
     Attributes:
