@@ -5,8 +5,8 @@ Times are merged only if their intervals touch, so a pause stays a gap. With `co
 also have the same period.
 
 Without `covers`, there is one run even for several days. The earlier days are holes unless that run
-reads its interval; see `timetable.ledger`. Only a pipeline that waits for queues, run times or other
-runs gets a run for each day, because those gates describe the input of one day.
+reads its interval; see `timetable.ledger`. Only a pipeline that waits for queues, run times or
+other runs gets a run for each day, because those gates describe the input of one day.
 
 A pipeline that counts successes merges no times without `covers`. The count is that of one
 interval, so a part of the input of a merged run would reach it.
