@@ -49,13 +49,13 @@ from coord.workers.functions.handle import (
 )
 from coord.workers.functions.job_progress import JobProgress, read_progress
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
-from coord.workers.jobs.errors import NotRelayed
+from coord.workers.jobs.errors import NotRelayed, UnknownJob
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE, SCHEDULED_CALLER
 from coord.workers.jobs.job import JobId
 lazy from coord.workers.app import operations
 lazy from coord.workers.flows.foreseen_waits import signal_names
 lazy from coord.workers.flows.plaintext import find_if_allowed
-lazy from coord.workers.jobs.operations.ids import is_row_id, resolved
+lazy from coord.workers.jobs.operations.ids import resolved
 lazy from coord.workers.jobs.operations.older_keys import with_held_legacy_keys
 lazy from coord.workers.jobs.store import JobStore
 lazy from coord.workers.worker_registry import WorkerEntry, read_live_workers
@@ -602,9 +602,11 @@ class Producer(AppBase):
     async def _find_signal_warning(self, job_id: JobId | str, name: str) -> str:
         """Return a warning if this job will never wait for the signal `name`, or else ""."""
         job_space = (await self.store()).job_space
-        if is_row_id(job_id):  # its job may not exist yet
+        try:
+            job_id = await resolved(job_space, job_id)
+        except UnknownJob, Misuse:  # its row may wait for a commit; otherwise the signal fails
             return ""
-        status = await find_if_allowed(job_space, await resolved(job_space, job_id))
+        status = await find_if_allowed(job_space, job_id)
         if status is None or status.job is None or name in status.job.signals:
             return ""
         return self._find_signal_name_warning(status.name, name)

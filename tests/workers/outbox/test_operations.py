@@ -6,6 +6,7 @@ from contextlib import closing
 from datetime import UTC, date, datetime
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from coord.errors import MaybeDone, Misuse, Refused, Unavailable
@@ -25,6 +26,7 @@ from coord.workers import (
     UnknownSchedule,
 )
 from coord.workers.app import operations
+from coord.workers.doctor.relays import RelayReport
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.outbox import applying
 from coord.workers.outbox import relay as relay_module
@@ -285,6 +287,7 @@ def test_a_missing_table_names_the_remedy(shop):
 
 def test_the_rows_of_level_9_stay_readable():
     rows = json.loads(GOLDEN.read_text())
+    assert msgspec.json.decode(rows.pop("report"), type=RelayReport).database == "0123456789abcdef"
     decoded = {name: decode_any_row("0" * 32, 1, text) for name, text in rows.items()}
     job = decoded.pop("job")
     assert encode_row(job.new, b"shop/", job.transaction, is_keyed=True) == rows["job"]
