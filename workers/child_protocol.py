@@ -262,6 +262,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         relay: None if every relay must import the application.
         inherited_bytes: the part of `rss_bytes` that a fork shares with the preloading process.
         code: where the application was imported from.
+        scheduled_queues: the queues of its declared schedules and of their stages.
     """
 
     functions: dict[str, str]
@@ -289,6 +290,12 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     relay: RelayDescription | None = None
     inherited_bytes: int = 0
     code: LoadedCode = LoadedCode()
+    scheduled_queues: frozenset[str] = frozenset()
+
+    @property
+    def declared_queues(self) -> list[str]:
+        """The sorted queues that a worker without -Q serves, in addition to "default"."""
+        return sorted({*self.queues.values(), *self.scheduled_queues})
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):

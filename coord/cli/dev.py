@@ -31,7 +31,8 @@ _OF_WORKER = ("app", "include", "slots", "log_level")
 @click.option(
     "--listen",
     metavar="HOST:PORT",
-    help="Address of the console. Default: 127.0.0.1:7480, or a free port if that is taken.",
+    help=f"Address of the console. Default: {CONSOLE[0]}:{CONSOLE[1]}, or a free port if that is "
+    "taken.",
 )
 @click.option("--no-console", is_flag=True, help="Run only the worker.")
 def dev(listen: str | None, no_console: bool, **given: Any) -> int:

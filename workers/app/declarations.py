@@ -123,10 +123,12 @@ class Declarations(Schedules):
                 schedule = schedule_for(
                     schedule_name, rule, evolve(call_or_pipeline, codecs=None).new_job(0)
                 )
-            check_schedule(apply_declared_settings(schedule, settings, Catalog())[0])
+            schedule, _ = apply_declared_settings(schedule, settings, Catalog())
+            check_schedule(schedule)
             self._declare(
                 "schedule", schedule_name, Periodic(when, call_or_pipeline, str(zone), settings)
             )
+            self._scheduled_jobs.update((queue, job.name) for queue, job in schedule.kinds_of_jobs)
             return target
 
         if call is _DECORATING:
@@ -167,6 +169,16 @@ class Declarations(Schedules):
         """The declarations by kind and name."""
         return {}
 
+    @lazy
+    def _scheduled_jobs(self) -> set[tuple[str, str]]:
+        """The queue and the function of each job that a declared schedule enqueues."""
+        return set()
+
+    @property
+    def _scheduled_queues(self) -> frozenset[str]:
+        """The queues in which declared schedules and their stages run this application's jobs."""
+        return frozenset(queue for queue, name in self._scheduled_jobs if name in self._jobs)
+
     def _suggest_limit(self, limit: str) -> str:
         """Return the declared rule that a name or template seems to misspell."""
         return limit_names.suggest_rule(limit_names.rule_name(limit), self._limits)
@@ -199,7 +211,7 @@ class Declarations(Schedules):
     def _find_unmatched_names(self) -> Iterator[str]:
         """Yield a warning for each declaration that seems to apply to nothing."""
         jobs = {name: job.default_options for name, job in self._jobs.items()}
-        queues = {options.queue for options in jobs.values()}
+        queues = {options.queue for options in jobs.values()} | self._scheduled_queues
         event_sources = set(jobs)
         for name, further_queues in (self._further_queues or {}).items():
             queues.update(further_queues)

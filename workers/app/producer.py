@@ -50,7 +50,7 @@ from coord.workers.functions.handle import (
 from coord.workers.functions.job_progress import JobProgress, read_progress
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import NotRelayed, UnknownJob
-from coord.workers.jobs.fields.headers import SCHEDULE_RULE, SCHEDULED_CALLER
+from coord.workers.jobs.fields.headers import SCHEDULE_RULE, SCHEDULED_CALLER, STAGE_KEY
 from coord.workers.jobs.job import JobId
 lazy from coord.workers.app import operations
 lazy from coord.workers.flows.foreseen_waits import signal_names
@@ -80,9 +80,9 @@ def _takes_a_call[F: Callable[..., object]](method: F) -> F:
 
 
 def _with_scheduled_caller(jobs: list[NewJob]) -> list[NewJob]:
-    """Name the calling job, if it is scheduled, in the jobs that may need the key that it holds."""
+    """Name a calling job of a schedule or stage in the jobs that may need the key it holds."""
     caller = job_here.get()
-    if caller is None or SCHEDULE_RULE not in caller.job.headers:
+    if caller is None or caller.job.headers.keys().isdisjoint((SCHEDULE_RULE, STAGE_KEY)):
         return jobs
     header = {SCHEDULED_CALLER: str(caller.id)}
     return [

@@ -64,7 +64,8 @@ class Schedules(Stores):
                 A scheduled job waits while another job has its unique key.
             zone: the time zone of the rule, its calendar and its runs.
             by: who changes the schedule, for the history; by default, the user of the cluster or
-                of this process.
+                of this process. With `by`, a schedule that a person has removed is created again,
+                except inside `applying`.
             why: the reason, for the history.
             overwrite: also replace manual edits. A manual pause is changed only if you pass
                 `paused`.
@@ -95,7 +96,7 @@ class Schedules(Stores):
         definition = evolve(definition, may_keep_older_defaults=True)
         if collect(definition):
             return 0
-        await manifests.reconciler.declare(definition)
+        await manifests.reconciler.declare(evolve(definition, recreates=bool(by)))
         return (await manifests.schedules.context.read(name))[1]
 
     def schedule(
@@ -127,7 +128,8 @@ class Schedules(Stores):
                 A scheduled job waits while another job has its unique key.
             zone: the time zone of the rule, its calendar and its runs.
             by: who changes the schedule, for the history; by default, the user of the cluster or
-                of this process.
+                of this process. With `by`, a schedule that a person has removed is created again,
+                except inside `applying`.
             why: the reason, for the history.
             overwrite: also replace manual edits. A manual pause is changed only if you pass
                 `paused`.

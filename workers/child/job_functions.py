@@ -99,6 +99,7 @@ def loaded(functions: Functions) -> Loaded:
         return msgspec.structs.replace(
             message,
             queues=functions.queues,
+            scheduled_queues=functions._scheduled_queues,
             space=functions.places.space,
             connection=functions._connection,
             source=source,

@@ -108,6 +108,7 @@ class Definition[T]:
         by, why: author and reason, for the history.
         may_keep_older_defaults: whether a user who may not change it can repeat it, although it
             was stored with the defaults of an earlier release.
+        recreates: whether it creates the definition again if a person has removed it.
     """
 
     kind: Kind[T]
@@ -118,6 +119,7 @@ class Definition[T]:
     by: str = ""
     why: str = ""
     may_keep_older_defaults: bool = False
+    recreates: bool = False
 
     def with_defaults(self, overwrite: bool = False, by: str = "", why: str = "") -> Self:
         """Return a copy that uses the source's settings where this definition has none."""

@@ -173,7 +173,7 @@ def _merge_definition[T](
     """Return the definition to store, and the fields that are in conflict."""
     kind = definition.kind
     declared = definition.value
-    if base is None or definition.overwrite:
+    if base is None or definition.overwrite or (stored is None and definition.recreates):
         return _overwrite_stored(definition, stored), set()
     if not _diff_versions(kind, base, declared):
         return stored, set()

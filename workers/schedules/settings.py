@@ -4,7 +4,7 @@ Commands, programs, requests and files all change a schedule through `with_setti
 means the same on each path. A new field of Schedule, Calendar or JobOptions is a setting by itself.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from datetime import date, time, timedelta, tzinfo
 from typing import Any, get_args
 
@@ -159,12 +159,12 @@ def with_default_overlap(settings: Mapping[str, Any]) -> dict[str, Any]:
 
     Sheets and forms do not call this, because a late push does harm.
     """
-    return {"overlap": _default_overlap(settings), **settings}
+    return {"overlap": default_overlap(settings), **settings}
 
 
-def _default_overlap(settings: Mapping[str, Any]) -> Overlap:
-    """Return MERGE, unless the settings say which late runs to drop."""
-    return Overlap.SKIP if settings.keys() & {"catch_up", "catch_up_ms"} else Overlap.MERGE
+def default_overlap(settings: Iterable[str]) -> Overlap:
+    """Return MERGE, unless one of the named settings says which late runs to drop."""
+    return Overlap.SKIP if {"catch_up", "catch_up_ms"}.intersection(settings) else Overlap.MERGE
 
 
 def with_settings(
@@ -179,7 +179,7 @@ def with_settings(
         setting: settings[setting] for setting in _SCHEDULE_FIELD_TYPES if setting in settings
     }
     if old is not None and old.overlap is Overlap.MERGE:
-        schedule_settings.setdefault("overlap", _default_overlap(settings))
+        schedule_settings.setdefault("overlap", default_overlap(settings))
     if "params" in schedule_settings:
         catalog.check_params(schedule_settings["params"])
         schedule_settings["params"] = encode_run_params(

@@ -132,7 +132,7 @@ async def serve(
         switch = partial(_switch_release, pool, (check_gates, keeper.prepare), relays, has_reloaded)
 
         async def follow_release() -> None:
-            declared = set(pool.application.queues.values()) if takes_declared_queues else ()
+            declared = pool.application.declared_queues if takes_declared_queues else ()
             await worker.follow_release(sorted(filter(may_serve, declared)))
 
         check = ReleaseCheck(lambda: pool.application.code, knows_path=bool(supervisor.folder))
@@ -180,8 +180,8 @@ async def serve(
 
 def _with_declared_queues(settings: WorkerSettings, pool: ChildPool) -> WorkerSettings:
     """Return the settings of a worker without -Q. None of its queues has priority."""
-    declared = pool.application.queues.values()
-    queues = tuple(filter(settings.serves, dict.fromkeys(("default", *sorted(declared)))))
+    declared = pool.application.declared_queues
+    queues = tuple(filter(settings.serves, dict.fromkeys(("default", *declared))))
     try:
         return evolve(
             settings, queues=queues, excluded_queues=(), fair=settings.fair or len(queues) > 1

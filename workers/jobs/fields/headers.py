@@ -15,6 +15,9 @@ SCHEDULE_RULE = "coord-schedule-rule"  # as JSON, in each job that a schedule ha
 SCHEDULE_JITTER = "coord-schedule-jitter"  # in milliseconds, if the schedule has jitter
 SCHEDULE_NO_KEY = "coord-schedule-no-key"  # if its job does not take its function's unique key
 SCHEDULE_KEY = "coord-schedule-key"  # a unique key that workers cannot compute, or a debounce limit
+STAGE_KEY = "coord-stage-key"  # "KEY FUNCTION", in a stage's job; see `stage_key_in`
+DECLARED_KEY = "declared"
+NO_KEY = "none"
 SCHEDULED_CALLER = "coord-scheduled-caller"  # the scheduled job that has enqueued a job with a key
 RUN = "coord-run"  # a RunInfo as JSON, in every job of a run
 ROW_ID = "coord-row-id"  # the id by which a job was known before its transaction committed
@@ -38,6 +41,16 @@ def check_headers(headers: object) -> None:
     if size_bytes > HEADERS_BYTES_MAX:
         detail = f"headers take {size_bytes} bytes; the maximum is {HEADERS_BYTES_MAX}"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
+def stage_key_in(headers: Mapping[str, str], function: str) -> str:
+    """Return the unique key that a stage has recorded for a job of this function; "" for none.
+
+    It is a hash, a debounce limit, DECLARED_KEY if the worker computes it, or NO_KEY. The header
+    names its function, because an older worker passes it on to spawned jobs.
+    """
+    key, _, name = headers.get(STAGE_KEY, "").partition(" ")
+    return key if name == function else ""
 
 
 def trace_id_of(headers: Mapping[str, str]) -> str:

@@ -12,12 +12,8 @@ from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.encoded import split_encoded
 from coord.workers.jobs.fields.type_notes import as_input_tags
-from coord.workers.pipelines.building.stages import (
-    needs_unique_warning,
-    stage_call,
-    unique_warning,
-    with_codecs,
-)
+from coord.workers.pipelines.building.stage_keys import with_stage_key
+from coord.workers.pipelines.building.stages import stage_call, with_codecs
 from coord.workers.pipelines.checks import check_stage_count
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage, map_calls
 
@@ -60,11 +56,11 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
             call = msgspec.structs.replace(call, args=catalog.from_json(call.name, call.args))
             args, encoded = split_encoded(call.args)
             checked_call = catalog.call(call.name, args, changes, (*stage.added_args, *encoded))
-            if needs_unique_warning(checked_call.options):
-                catalog.warnings.add(unique_warning(call.name))
-            return _apply_options(
+            call = _apply_options(
                 call, checked_call.options, has_own_time="retry_for_ms" in changes
             )
+            has_all_args = not (stage.added_args or encoded)
+            return with_stage_key(call, checked_call, has_all_args=has_all_args)
         except Misuse as error:
             raise Misuse(f"{error} - at `{path}`") from None
 

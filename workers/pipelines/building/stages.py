@@ -6,9 +6,8 @@ Stage("parse", listed(*(parse.call(path) for path in paths)))
 Stage("merge", collect=Collect(("parse",), template(merge), "counts"))
 """
 
-import logging
 from collections.abc import Container, Mapping, Sequence
-from functools import cache, partial
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -32,7 +31,7 @@ from coord.workers.functions.foreign_tasks import job_type_of
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks, select_enqueue_hooks
 from coord.workers.gates.conditions import Arrived
-from coord.workers.jobs.calls.options import BUILD_UNIQUE, JobOptions, options_like
+from coord.workers.jobs.calls.options import JobOptions, options_like
 from coord.workers.jobs.fields.partition_names import name_or_template, uses_any
 from coord.workers.jobs.fields.templates import fill_known_limits, templates_not_using
 from coord.workers.jobs.fields.type_notes import (
@@ -42,6 +41,7 @@ from coord.workers.jobs.fields.type_notes import (
     with_argument_notes,
     without_notes,
 )
+from coord.workers.pipelines.building.stage_keys import with_stage_key
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.spec import (
     CheckedCall,
@@ -52,21 +52,21 @@ from coord.workers.pipelines.spec import (
     map_calls,
 )
 
-log = logging.getLogger("coord.workers")
-
 
 def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
-    """Convert calls to the jobs of a stage. Unique keys are ignored; see `template`.
+    """Convert calls to the jobs of a stage. A job with a unique key waits until that is free.
 
     Raises:
         Misuse: a job has a delay or a start time; delay the stage instead.
     """
     refuse_non_calls(calls)
-    for call in calls:
-        _warn_if_unique(call.name, call.options)
-    templates = (
+    plain_templates = (
         (call, stage_call(call.name, call.options, by_name(call.args), call.declared))
         for call in calls
+    )
+    templates = (
+        (call, with_stage_key(job_template, call, has_all_args=True))
+        for call, job_template in plain_templates
     )
     return tuple(
         CheckedCall(**msgspec.structs.asdict(job_template)) if call.checked else job_template
@@ -77,50 +77,28 @@ def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
 def template(job: JobType[..., Any], **args: object) -> JobTemplate:
     """Return a job template, which gets its remaining arguments when its stage starts.
 
-    Limit names that use these arguments are also filled in at that time.
-
-    The job has no unique key. A pipeline already enqueues each job only once, and a key conflict
-    would leave the stage without its job. If the function declares a key, a warning is logged once
-    per process.
+    Limit names and a declared unique key that use these arguments are filled in later too.
 
     Args:
         job: the job function, with its options.
         args: the arguments already known, as built-in types.
 
     Raises:
-        Misuse: see `listed`. The `Stage` that gets the job checks all its arguments.
+        Misuse: see `listed`; or the unique key needs the remaining arguments, and is a function,
+            encrypted, or not the declared one. The job's `Stage` checks all its arguments.
     """
     return template_with(job_type_of(job), args)
 
 
 def template_with(job: JobType[..., Any], args: dict[str, object]) -> JobTemplate:
     """Like `template`, for arguments that may carry type notes."""
-    _warn_if_unique(job.name, job.default_options)
-    call = stage_call(job.name, job.default_options, args, job._declared)
-    return DeclaredCall.checking(call, partial(job.signature.check, args))
-
-
-def needs_unique_warning(options: JobOptions) -> bool:
-    """Tell whether a stage would ignore a unique key that the application has asked for."""
-    return options.unique is not None and options.unique is not BUILD_UNIQUE
-
-
-def unique_warning(name: str) -> str:
-    """Return the warning for a function with a unique key that is given to a stage."""
-    return (
-        f"job {name}: its unique key does not apply in a pipeline, which enqueues each of its jobs "
-        "once; use a limit to run one at a time"
+    options = job.default_options
+    known_part: AppCall[object] = AppCall(
+        job.name, args, options, codecs=job._app.codecs, declared=job._declared
     )
-
-
-def _warn_if_unique(name: str, options: JobOptions) -> None:
-    if needs_unique_warning(options):
-        _warn_once(name)
-
-
-@cache
-def _warn_once(name: str) -> None:
-    log.warning("%s, and options(unique=None) to silence this warning", unique_warning(name))
+    call = stage_call(job.name, options, args, job._declared)
+    call = with_stage_key(call, known_part, has_all_args=False)
+    return DeclaredCall.checking(call, partial(job.signature.check, args))
 
 
 def arrival_of(call: AppCall[Any]) -> Arrived:

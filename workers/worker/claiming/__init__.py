@@ -7,7 +7,7 @@ unrunnable_jobs         leaves jobs to the workers that can run them
 circuit_breaker         keeps a worker on which a function fails from taking all its jobs
 run_periods             adds the period to jobs that are older than their schedule's `covers`
 scheduled_retries       stops or postpones a retry because of its schedule or a later run
-scheduled_keys          lets the job of a schedule hold its function's unique key
+scheduled_keys          lets the job of a schedule or stage hold its function's unique key
 kept_slots              keeps a slot under a limit for the job that follows
 reclaim, losses         claim the jobs of a lost lease again; what is known about lost workers
 """

@@ -10,6 +10,7 @@ A job that has to wait checks the key again later, and comes under a limit of on
 steward then admits the scheduled jobs of that key in turn, so their delays do not add up.
 
 The schedule records the keys that only the application can compute; see `schedules.job_keys`.
+The job of a stage takes its key in the same way; see `pipelines.building.stage_keys`.
 """
 
 from contextlib import suppress
@@ -18,14 +19,23 @@ from functools import partial
 from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import Misuse
+from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.calls.options import Unique
 from coord.workers.jobs.calls.order import line_limit_in
-from coord.workers.jobs.fields.headers import SCHEDULE_KEY, SCHEDULE_NO_KEY, SCHEDULE_RULE
+from coord.workers.jobs.fields.headers import (
+    DECLARED_KEY,
+    NO_KEY,
+    SCHEDULE_KEY,
+    SCHEDULE_NO_KEY,
+    SCHEDULE_RULE,
+    stage_key_in,
+)
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.job import Job, JobId, own_args
 from coord.workers.jobs.queries.business_keys import key_holder
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.run_info import inherit_run
 from coord.workers.jobs.states import ENDED
 from coord.workers.worker.held_job import Defer, HeldJob
 from coord.workers.worker.outage_log import warn
@@ -39,9 +49,9 @@ RECHECK_MS_MAX = 10_000
 
 
 def may_need_key(context: SessionContext, job: Job) -> bool:
-    """Tell whether a job comes from a schedule, and has a unique key to take."""
+    """Tell whether a job comes from a schedule or a stage, and has a unique key to take."""
     if SCHEDULE_RULE not in job.headers:
-        return False
+        return job.is_staged and not job.unique and _stage_key(job) not in ("", NO_KEY)
     if recorded_key := job.headers.get(SCHEDULE_KEY):
         return not recorded_key.startswith(DEBOUNCE_LIMITS)  # that is one of the job's limits
     if SCHEDULE_NO_KEY in job.headers:
@@ -54,6 +64,9 @@ async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | N
     """Take the key for a job that `may_need_key`; return how long it waits if the key is taken."""
     if not (unique := held.job.headers.get(SCHEDULE_KEY) or _compute_key(context, held)):
         return None
+    if unique.startswith(DEBOUNCE_LIMITS):  # the jobs of such a key take turns under its limit
+        has_line = line_limit_in(held.job.limits)
+        return None if has_line else Defer(context.timer.now_unix_ms(), (unique,))
     take = partial(_try_take, context, context.places.unique(unique), held.id)
     with if_permitted():
         if not await until_answered(
@@ -100,15 +113,33 @@ async def _has_ended(context: SessionContext, job_id: JobId) -> bool:
     return False
 
 
+def _stage_key(job: Job) -> str:
+    return stage_key_in(job.headers, job.name)
+
+
 def _compute_key(context: SessionContext, held: HeldJob) -> str:
-    """Return the hash that an enqueued call with this job's arguments would get; "" for none."""
+    """Return the key that an enqueued call with this job's arguments would get; "" for none.
+
+    It is a hash, or the limit of a debounce key.
+    """
+    job = held.job
+    key = _stage_key(job)
+    if key in ("", DECLARED_KEY):
+        key = _compute_declared_key(context, held)
+    # A `per_run` key gets its run.
+    prefix = DEBOUNCE_LIMITS if key.startswith(DEBOUNCE_LIMITS) else ""
+    return prefix + inherit_run(job, Job(job.name, unique=key.removeprefix(prefix))).unique
+
+
+def _compute_declared_key(context: SessionContext, held: HeldJob) -> str:
     job = held.job
     parameters = context.pool.known.functions.get(job.name)
     unique: Unique | None = options_from(parameters)[0].unique if parameters else None
-    if parameters and unique and unique.applies_to_schedules:
+    if parameters and unique and (unique.applies_to_schedules or job.is_staged):
         args = without_defaults(unique, own_args(job.args), defaults_from(parameters))
         if parameters.positional is not None:
             args = name_stored(parameters.positional, args)
+        prefix = DEBOUNCE_LIMITS if unique.policy is WhenTaken.DEBOUNCE else ""
         with suppress(Misuse):  # the arguments do not fit, which the attempt reports
-            return unique_hash(job.name, held.id.queue, unique, args, None)
+            return prefix + unique_hash(job.name, held.id.queue, unique, args, None)
     return ""

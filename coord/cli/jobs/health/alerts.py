@@ -25,6 +25,8 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.worker.telemetry import configure_log
 
+EVERY = "30s"
+
 log = EventLog("alerts")
 
 
@@ -48,8 +50,8 @@ log = EventLog("alerts")
     help="Name of this installation in messages. Default: COORD_ALERTS_NAME, else coord.",
 )  # fmt: skip
 @click.option(
-    "--every", "interval_ms", type=SECONDS, default="30s", envvar="COORD_ALERTS_EVERY",
-    help="Time between checks. Default: COORD_ALERTS_EVERY, else 30s.",
+    "--every", "interval_ms", type=SECONDS, default=EVERY, envvar="COORD_ALERTS_EVERY",
+    help=f"Time between checks. Default: COORD_ALERTS_EVERY, else {EVERY}.",
 )  # fmt: skip
 @click.option(
     "--delay", "delay_ms", type=SECONDS, default="120s", envvar="COORD_ALERTS_DELAY",

@@ -11,7 +11,8 @@ from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.job_options import split_pairs
 from coord.errors import Misuse
 from coord.workers.jobs.calls.new_job import WhenTaken
-from coord.workers.jobs.calls.options import OPTIONS, JobOptions
+from coord.workers.jobs.calls.options import OPTIONS, JobOptions, Unique
+from coord.workers.jobs.calls.order import Order
 
 
 class SpanType(click.ParamType[int]):
@@ -37,7 +38,8 @@ _COMPOUND = {
         click.option(
             "--on-dead",
             type=click.Choice(["block", "skip"]),
-            help="Whether a dead job blocks later jobs with the same order key. Default: block.",
+            help="Whether a dead job blocks later jobs with the same order key. "
+            f"Default: {Order('key').on_dead}.",
         ),
     ),
     "unique": (
@@ -63,7 +65,7 @@ _COMPOUND = {
             "--when-taken",
             "unique_policy",
             type=click.Choice([policy.value for policy in WhenTaken]),
-            help="What to do if the unique key is taken. Default: reject.",
+            help=f"What to do if the unique key is taken. Default: {Unique().policy.value}.",
         ),
         click.option(
             "--debounce-max",

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import click
+import msgspec
 from attrs import frozen
 
 from coord.cli.arguments import SECONDS
@@ -25,11 +26,14 @@ from coord.workers.schedules.settings import (
     RULE_KINDS,
     check_fixed_interval,
     checked_settings,
+    default_overlap,
     settings_of,
     with_default_overlap,
     with_entries,
     with_settings,
 )
+
+_DEFAULTS = {field.name: field.default for field in msgspec.structs.fields(Schedule)}
 
 
 def _option(*names: str, **settings: Any) -> Callable[..., Any]:
@@ -92,7 +96,8 @@ _OPTIONS = (
     _option(
         "--overlap",
         **_one_of(Overlap),
-        help="What to do if the previous job is unfinished. Default: skip.",
+        help=f"What to do if the previous job is unfinished. Default: {default_overlap(()).value}, "
+        f"or {default_overlap(['catch_up']).value} with --catch-up or --catch-up-window.",
     ),
     _option(
         "--hard-cancel/--soft-cancel",
@@ -100,13 +105,16 @@ _OPTIONS = (
         help="With cancel_old: whether the previous pipeline skips its cleanup. Default: soft.",
     ),
     _option(
-        "--catch-up", **_one_of(CatchUp), help="Which missed runs to catch up on. Default: all."
+        "--catch-up",
+        **_one_of(CatchUp),
+        help=f"Which missed runs to catch up on. Default: {_DEFAULTS['catch_up'].value}.",
     ),
     _option(
         "--catch-up-window",
         "catch_up_ms",
         type=SECONDS,
-        help="How late a missed run may start, in seconds. Default: 3600.",
+        help="How late a missed run may start, in seconds. "
+        f"Default: {_DEFAULTS['catch_up_ms'] // 1000}.",
     ),
     _option("--jitter", "jitter_ms", type=SPAN, help="Delay each run by up to this many seconds."),
     _option("--param", "params", metavar="NAME=VALUE", multiple=True, help="Set a run parameter."),
@@ -121,7 +129,11 @@ _OPTIONS = (
     ),
     _option("--start-by", metavar="TIME", help="Deadline for the start of a run: 07:00 or 90m."),
     _option("--finish-by", metavar="TIME", help="Deadline for a run to succeed; '' for none."),
-    _option("--keep-runs", type=int, help="Number of runs in the history. Default: 100."),
+    _option(
+        "--keep-runs",
+        type=int,
+        help=f"Number of runs in the history. Default: {_DEFAULTS['keep_runs']}.",
+    ),
     _option(
         "--forget-after",
         "forget_after_ms",

@@ -111,8 +111,8 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "--queues",
     multiple=True,
     help="Queues to serve: a,b,c. May be repeated. A pattern such as 'mail.*' or '*' also covers "
-    "queues that appear later. Default: 'default' and all queues that the application's jobs "
-    "declare, served equally.",
+    "queues that appear later. Default: 'default' and all queues that the application's jobs, "
+    "periodic schedules and their stages declare, served equally.",
 )
 @click.option(
     "-X",
