@@ -37,6 +37,7 @@ from coord.workers.gates.counts import build_start_counting_ops
 from coord.workers.gates.partition_reads import find_partitioned_queues, has_expired, read_tally
 from coord.workers.gates.partitions import ACCEPTED, PartitionTally, Window, partition_leaves
 from coord.workers.gates.run_reads import RuleVersions
+from coord.workers.gates.unpartitioned_jobs import UnpartitionedJobs
 from coord.workers.gates.windows import (
     Opening,
     counted_keys,
@@ -187,6 +188,7 @@ class RunGates:
         self._client = client
         self._places = places
         self._rules = RuleVersions(client, places)
+        self._unpartitioned = UnpartitionedJobs(client, places)
         self._legacy = LegacyCounts(client, places, self._rules, is_steward=is_steward)
 
     async def read(
@@ -229,7 +231,7 @@ class RunGates:
         for stage in stages:
             accepted_opening = _find_accepted_opening(run, stage, openings)
             observation = await self._with_partitions(
-                info, stage, shared_observation, accepted_opening, tallies
+                info, stage, shared_observation, accepted_opening, tallies, now_unix_ms
             )
             observation = _with_accepted_signals(stage, observation, accepted_opening)
             opening = Opening(
@@ -303,19 +305,19 @@ class RunGates:
         observation: StageObservation,
         accepted_opening: Opening | None,
         tallies: ReadTally,
+        now_unix_ms: int,
     ) -> StageObservation:
         """Add the conditions of a stage that are about partitioned queues."""
         stage_leaves = [
             leaf for leaf in partition_leaves(stage.gate) if leaf in observation.partitioned
         ]
+        accepted_revision = accepted_opening.opened_revision if accepted_opening else 0
         for queue in sorted({leaf.queue for leaf in stage_leaves}):
             keys = PartitionKeys.of(self._places, queue)
             window = Window.of(run, stage.partition_days_ago)
             tally = await tallies(stage.name, keys, window)
             states: dict[Leaf, LeafState] = {
-                leaf: tally.state_of(
-                    leaf, accepted_opening.opened_revision if accepted_opening else 0
-                )
+                leaf: tally.state_of(leaf, accepted_revision)
                 for leaf in stage_leaves
                 if leaf.queue == queue
             }
@@ -327,6 +329,10 @@ class RunGates:
                 observation = evolve(observation, guards=(*observation.guards, *tally.unchanged()))
                 if (await ask(self._client, build_filling_read(self._places, queue))).kvs:
                     states[drained] = LeafState(0, 1, by="more jobs are being enqueued")
+                elif job := await self._unpartitioned.find(queue, accepted_revision):
+                    states[drained] = LeafState(0, 1, by=f"job {job.id}, which has no partition")
+                    wakes_unix_ms = observation.wake_unix_ms, job.recheck_unix_ms(now_unix_ms)
+                    observation = evolve(observation, wake_unix_ms=min(filter(None, wakes_unix_ms)))
             # Check after reading the tally, so that a concurrent expiry cannot go unnoticed.
             if await has_expired(self._client, keys, window):
                 states = dict.fromkeys(states, _EXPIRED)
