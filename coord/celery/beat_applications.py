@@ -81,6 +81,11 @@ class BeatKeys:
         """Prefix of the last runs of entries that Celery times."""
         return self._own + b"last/"
 
+    @property
+    def declared(self) -> bytes:
+        """Prefix of the leased keys that list the entries of each running beat, as JSON."""
+        return self._own + b"declared/"
+
     def name_owner(self, schedule: str) -> bytes:
         """The label of the application that has taken the name of a schedule."""
         return self.space + b"beat/name/" + schedule.encode()

@@ -184,6 +184,9 @@ class EntryStore:
     changed since then are written. So an edit made with `coord schedule` or the console remains
     until the entry changes in `beat_schedule`.
 
+    An entry is removed only if no running beat declares it. Two services can look like releases of
+    one application, and the old release of a deployment may stay.
+
     For an entry that Celery times, `BeatKeys.last_runs` has the Unix milliseconds of its last run.
     """
 
@@ -194,14 +197,46 @@ class EntryStore:
         self.schedule_names: dict[str, str] = {}
         """The schedule of each entry that `update` has written."""
         self._schedules = ScheduleStore(client)
+        self._undeclared: set[str] = set()
+        """The entries that no running beat declared at the last `recheck`."""
 
     async def register(self, application: Application, entries: Sequence[BeatEntry]) -> None:
         """Use the keys and the queue of an application from now on."""
         calls = set(filter(None, (call_of(_encode(entry.schedule)) for entry in entries)))
         self.keys = await register(self._client, self.keys.space, application, calls)
 
+    async def declare(self, lease: int, names: Iterable[str]) -> None:
+        """Keep other beats from removing the entries with these names while a lease lasts."""
+        key = self.keys.declared + b"%016x" % lease
+        put = ops.put(key, msgspec.json.encode(sorted(names)), lease=lease)
+        if (await self._client.txn([ops.missing(key)], [put])).succeeded:
+            self._undeclared = set()  # after an outage, the other beats need time to declare too
+
+    async def read_declared(self) -> set[str]:
+        """Return the names of the entries that running beats declare."""
+        kvs = await read_prefix(self._client, self.keys.declared)
+        return {*msgspec.json.decode(kv.value, type=list[str]) for kv in kvs}
+
+    async def recheck(self, entries: Sequence[BeatEntry], names: Iterable[str]) -> None:
+        """Remove the entries of beats that have left, and restore those of this beat.
+
+        An entry must be undeclared in two calls in a row, so that its beat can restart. The
+        arguments are those of `update`.
+        """
+        prefix = self.keys.entries
+        stored = {unquoted(kv.key[len(prefix) :]) for kv in await read_prefix(self._client, prefix)}
+        for entry in entries:
+            if entry.name not in stored:
+                await self._write(entry, None)
+        undeclared = stored - await self.read_declared() - set(names)
+        if obsolete := undeclared & self._undeclared:
+            known = await self._read_entries()
+            for name in sorted(obsolete & known.keys()):
+                await self._remove(name, _name_in(known[name]))
+        self._undeclared = undeclared
+
     async def update(self, entries: Sequence[BeatEntry], names: Iterable[str] = ()) -> None:
-        """Write new and changed entries, and remove the schedules of those no longer there.
+        """Write new and changed entries, and remove those that no running beat declares.
 
         Args:
             entries: those that can run.
@@ -210,7 +245,8 @@ class EntryStore:
         known = await self._read_entries()
         for entry in entries:
             await self._write(entry, known.get(entry.name))
-        for name in sorted(known.keys() - {*names, *(entry.name for entry in entries)}):
+        declared = {*names, *(entry.name for entry in entries), *await self.read_declared()}
+        for name in sorted(known.keys() - declared):
             await self._remove(name, _name_in(known[name]))
 
     async def _read_entries(self) -> dict[str, bytes]:

@@ -24,13 +24,17 @@ from functools import partial
 from coord.celery.admission import Admission
 from coord.celery.keys import Keys
 from coord.client.client import Client
+from coord.client.concurrency.beat import next_beat
+from coord.client.concurrency.tasks import first_of
 from coord.client.retrying import keep_running
+from coord.errors import CoordError
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.waits import while_kept
 from coord.workers import Worker
 from coord.workers.worker.shutdown import Urgency
 
 TTL_MS = 10_000
+RECHECK_S = 15.0
 
 log = logging.getLogger("coord.celery")
 
@@ -41,8 +45,10 @@ class BeatWorkers:
     Args:
         client: sends the requests.
         keys: of beat's space.
-        prepare: brings the schedules up to date; awaited with the name of its connection each
-            time before it begins to send.
+        prepare: brings the schedules up to date; awaited with the name of its connection and its
+            lease each time before it begins to send.
+        recheck: keeps the schedules up to date; awaited with its lease every RECHECK_S while it
+            sends, and when it has registered again.
         new_worker: returns a worker that sends tasks if called with True, else a mere steward.
     """
 
@@ -50,12 +56,14 @@ class BeatWorkers:
         self,
         client: Client,
         keys: Keys,
-        prepare: Callable[[str], Awaitable[None]],
+        prepare: Callable[[str, int], Awaitable[None]],
+        recheck: Callable[[int], Awaitable[None]],
         new_worker: Callable[[bool], Worker],
     ) -> None:
         self._client = client
         self._keys = keys
         self._prepare = prepare
+        self._recheck = recheck
         self._new_worker = new_worker
         self._running: dict[bool, tuple[Worker, asyncio.Task[None]]] = {}
         """By whether they send."""
@@ -106,17 +114,34 @@ class BeatWorkers:
         async with self._client.session(ttl=TTL_MS / 1000, patient=True) as session:
             name = f"{session.lease:016x}"
             admission = Admission(self._client, self._keys, name.encode(), session.lease)
+            obey = partial(self._obey, name, session.lease)
             with suppress(SessionLost):
-                await while_kept(session, admission.run(partial(self._obey, name)))
+                await while_kept(
+                    session, first_of(admission.run(obey), self._recheck_forever(session.lease))
+                )
 
-    async def _obey(self, connection: str, is_granted: bool) -> None:
+    async def _recheck_forever(self, lease: int) -> None:
+        while True:
+            await next_beat(RECHECK_S)
+            await self._recheck_if_sending(lease)
+
+    async def _recheck_if_sending(self, lease: int) -> None:
+        try:
+            if self.is_sending:
+                await self._recheck(lease)
+        except CoordError as error:
+            log.warning("beat: cannot check its entries; will retry later: %s", error)
+
+    async def _obey(self, connection: str, lease: int, is_granted: bool) -> None:
+        if is_granted:
+            await self._recheck_if_sending(lease)
         if not is_granted and self.is_sending:
             await self._end_worker(True)
         # A mere steward stays after the hold: a gap between two stewards could skip a scheduled
         # time.
         if is_granted not in self._running:
             if is_granted:
-                await self._prepare(connection)
+                await self._prepare(connection, lease)
             worker = self._new_worker(is_granted)
             task = asyncio.create_task(worker.run(), name="celery beat's worker")
             task.add_done_callback(self._note_end)

@@ -43,6 +43,7 @@ from coord.workers.testing.inline_children import InlineChildPool
 
 SLOTS = 4
 HELD_PAUSE = timedelta(seconds=1)
+FOREIGN_PAUSE = timedelta(milliseconds=200)
 SENT_KEPT_MS = 86_400_000
 """How long it is recorded that a due task was sent."""
 
@@ -127,15 +128,25 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             structlog.configure(wrapper_class=warnings_only)
         keys = Keys(self.address.prefix)
         new_worker = partial(self._new_worker, cluster)
-        return BeatWorkers(cluster.client, keys, self._write_entries, new_worker)
+        return BeatWorkers(cluster.client, keys, self._write_entries, self._recheck, new_worker)
 
-    async def _write_entries(self, connection: str) -> None:
+    async def _write_entries(self, connection: str, lease: int) -> None:
         default_queue = self.app.conf.task_default_queue or ""
         tasks = {*self.app.tasks, *(str(entry.task) for entry in self.schedule.values())}
         own_tasks = tuple(sorted(task for task in tasks if not task.startswith("celery.")))
         application = Application(self.app.main or "", default_queue, connection, tasks=own_tasks)
         await self._entries.register(application, self._translated)
-        await self._entries.update(self._translated, {*self.schedule, *self.app.conf.beat_schedule})
+        await self._entries.declare(lease, self._names)
+        await self._entries.update(self._translated, self._names)
+
+    async def _recheck(self, lease: int) -> None:
+        await self._entries.declare(lease, self._names)
+        await self._entries.recheck(self._translated, self._names)
+
+    @property
+    def _names(self) -> set[str]:
+        """The names of all entries, including those that cannot run."""
+        return {*self.schedule, *self.app.conf.beat_schedule}
 
     def _new_worker(self, cluster: ClusterConnection, sends: bool) -> Worker:
         jobs = App()
@@ -160,6 +171,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
     ) -> None:
         """Send a task if it is due, unless a beat that died later has already sent it."""
         listed = self.schedule.get(name)
+        if name not in self._names and name in cluster.run(self._entries.read_declared()):
+            raise Snooze(after=FOREIGN_PAUSE)  # only the other beat has its routes and its timing
         answer = None
         is_timed = listed is not None and self._is_timed_by_celery(listed)
         schedule = self._entries.schedule_names.get(name, "")

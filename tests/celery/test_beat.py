@@ -57,7 +57,7 @@ def test_a_beat_says_at_once_that_its_worker_has_failed(broker_url, caplog):
 
     async def run_beat():
         async with coord.aio.connect(broker_url.removeprefix("coord://")) as client:
-            workers = BeatWorkers(client, Keys(b"failing/"), AsyncMock(), new_worker)
+            workers = BeatWorkers(client, Keys(b"failing/"), AsyncMock(), AsyncMock(), new_worker)
             await asyncio.to_thread(until, lambda: "stopped sending tasks" in caplog.text)
             with pytest.raises(TypeError, match="broken"):
                 workers.check()

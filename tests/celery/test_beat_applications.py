@@ -255,3 +255,45 @@ def test_the_doctor_points_to_beat_if_one_of_its_schedules_is_overdue():
         assert "`celery beat -S coord` is running" in finding.text
 
     run(test)
+
+
+class RunningBeat:
+    """A beat of the application "proj", which shares a task with all others."""
+
+    def __init__(self, client, entry):
+        self.client = client
+        self.store = EntryStore(client, SPACE)
+        self.names = [entry]
+        self.entries = entries_of({entry: "work"})
+
+    async def start(self):
+        self.lease = (await self.client.grant(ttl=600)).lease
+        await self.store.register(Application("proj", "celery", tasks=("debug",)), self.entries)
+        await self.store.declare(self.lease, self.names)
+        await self.store.update(self.entries, self.names)
+
+    async def recheck(self):
+        await self.store.recheck(self.entries, self.names)
+        return sorted(await stored(self.client))
+
+
+def test_an_entry_is_removed_only_when_no_running_beat_declares_it():
+    async def test(client):
+        billing = RunningBeat(client, "billing")
+        mail = RunningBeat(client, "mail")
+        both = ["celery.billing", "celery.mail"]
+        await billing.start()
+        await mail.start()
+        kv = (await client.get(b"celery/beat/declared/%016x" % mail.lease)).kvs[0]
+        assert kv.value == b'["mail"]'
+        assert [await mail.recheck(), await mail.recheck()] == [both, both]
+        await client.revoke(billing.lease)
+        assert await mail.recheck() == both  # it may be restarting
+        await billing.start()
+        assert await mail.recheck() == both
+        await client.revoke(billing.lease)
+        assert [await mail.recheck(), await mail.recheck()] == [both, ["celery.mail"]]
+        # A beat that had only lost its session gets its entry back.
+        assert await billing.recheck() == both
+
+    run(test)

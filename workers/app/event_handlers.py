@@ -47,7 +47,7 @@ class EventHandlers(Registry):
 
         It is a job function whose one argument is a `LifecycleEvent`. Each event becomes one job,
         which runs at least once. The subscription begins when a worker of the application starts,
-        and lasts until `coord subscription remove`.
+        and ends when the workers run a release without the handler.
 
         Args:
             types: values of `EventType`, or shell patterns of them.

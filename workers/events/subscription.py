@@ -90,11 +90,14 @@ def subscribe_ops(places: Places, subscription: Subscription) -> list[TxnOp]:
     ]
 
 
+def unsubscribe_ops(places: Places, handler: str) -> list[TxnOp]:
+    """Return the operations that delete the subscription of a handler."""
+    return [ops.delete(key) for key in _build_subscription_keys(places, handler).values()]
+
+
 async def unsubscribe(client: KeyStore, places: Places, handler: str) -> bool:
     """Delete the subscription of a handler; return whether it had one."""
-    reply = await client.txn(
-        success=[ops.delete(key) for key in _build_subscription_keys(places, handler).values()]
-    )
+    reply = await client.txn(success=unsubscribe_ops(places, handler))
     return any(isinstance(op_reply, DeleteReply) and op_reply.deleted for op_reply in reply.replies)
 
 

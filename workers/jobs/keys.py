@@ -490,6 +490,10 @@ class Places:
         """Return the prefix of the subscriptions to one type of event."""
         return self.subscriptions + event_type.encode() + b"/"
 
+    def handler_owner(self, handler: str) -> bytes:
+        """The application that has last declared an event handler. Since format level 9."""
+        return self.space + b"release/@handler/" + handler.encode()
+
     @property
     def statistics(self) -> bytes:
         """The prefix of the job statistics that workers write, oldest first."""

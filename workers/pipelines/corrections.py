@@ -8,7 +8,9 @@ For each change to a stage, a repair does this:
 - added: runs the new stage. Later stages that have already finished do not run again.
 - removed: runs no more jobs of that stage, and ignores its failures.
 - renamed: keeps the stage's completed work and, for this run, its old name. coord recognises the
-  stage if it has the same arguments or source, and also the same function or position in the graph.
+  stage if it has the same arguments or source, and also the same function.
+- replaced, which means that only the input and the position in the graph are the same: like a
+  renamed stage. But if it has completed work, a person must choose to keep or to rerun that.
 - different functions or arguments: uses the new calls if the stage has no completed jobs or
   restarts anyway. Otherwise the stage keeps its original jobs, with a warning and an entry in
   `lacks`. Another class of an argument counts too, if the run's definition records any classes.
@@ -45,6 +47,7 @@ class Correction:
         changed: the stages that have opened, and whose jobs must be replaced.
         outworn: the stages that keep jobs which the definition no longer has.
         names: maps the new name of each renamed stage to its name in the run.
+        replaced: those of `outworn` with finished work that now have another name and function.
     """
 
     spec: Pipeline
@@ -52,6 +55,7 @@ class Correction:
     changed: tuple[str, ...] = ()
     outworn: tuple[str, ...] = ()
     names: Mapping[str, str] = field(factory=dict)
+    replaced: tuple[str, ...] = ()
 
     @property
     def has_newly_outworn_stage(self) -> bool:
@@ -100,6 +104,7 @@ def adapt_definition(
     # jobs although the definition differs (outworn).
     changed_stages = []
     outworn_stages = []
+    replaced_stages = []
     for old_stage in (stage for stage in old.stages if run.stages[stage.name].opened_unix_ms):
         name = old_stage.name
         stage_run = run.stages[old_stage.name]
@@ -121,6 +126,9 @@ def adapt_definition(
         ):
             stages[name] = _with_jobs_of(old_stage, new_stage)
             outworn_stages.append(name)
+            has_other_functions = _function_names(old_stage) != _function_names(new_stage)
+            if name in finished and name in name_map.values() and has_other_functions:
+                replaced_stages.append(name)
         elif name in finished and old_stage.feeds != new_stage.feeds:
             raise _build_refusal(f"stage {name} has run, and now feeds other stages")
         else:
@@ -130,7 +138,13 @@ def adapt_definition(
         stages.setdefault(name, Stage(name))
     spec = replace(new, stages=tuple(stages.values()))
     _check_size_and_cycles(spec)
-    return Correction(spec, run, tuple(changed_stages), tuple(outworn_stages), name_map)
+    return Correction(
+        spec, run, tuple(changed_stages), tuple(outworn_stages), name_map, tuple(replaced_stages)
+    )
+
+
+def _function_names(stage: Stage) -> set[str]:
+    return {call.name for call in stage.calls}
 
 
 def _has_different_jobs(old: Stage, new: Stage, stage_run: StageRun, codecs: Codecs | None) -> bool:

@@ -299,6 +299,8 @@ async def prepare_retry(
         plan_retry(spec, correction.run, request, evolve(job_counts, durable=durable_stages)),
         correction,
     )
+    if not request.keep_replaced:
+        _check_replaced_stages(pipeline, plan, correction)
     now_unix_ms = job_space.timer.now_unix_ms()
     # Build the new run, and the warnings and operations that go with it.
     new_run = apply_retry_plan(spec, correction.run, plan, now_unix_ms, revision)
@@ -588,6 +590,23 @@ def _adapt_request(
         else correction.changed,
         is_redefined=is_redefined,
     )
+
+
+def _check_replaced_stages(
+    pipeline: str, plan: Sequence[StageRetry], correction: Correction
+) -> None:
+    """Refuse to take a stage's results for those of another, unless a repair has kept them."""
+    new_names = {former: name for name, former in correction.names.items()}
+    for step in plan:
+        is_kept = step.stage in correction.replaced and step.action != "redo"
+        if is_kept and not correction.run.stages[step.stage].is_outworn:
+            name = new_names[step.stage]
+            raise Refused(
+                f"stage {step.stage} has finished work, but was replaced by stage {name}, which "
+                "runs another function. To use the old results, run `coord pipeline retry "
+                f"{pipeline} --keep-replaced`. To run the new stage, run `coord pipeline retry "
+                f"{pipeline} --stage {name} --again`"
+            )
 
 
 def _explain_kept_jobs(

@@ -83,6 +83,7 @@ class RetryRequest:
         given_up: the stage and id of a failed job that is given up together with the retry.
         outdated_by: how that input has changed.
         is_automatic: whether it is a recomputation by the steward, which data versions can end.
+        keep_replaced: whether to use the results of stages that a release has replaced.
     """
 
     stage: str = ""
@@ -96,6 +97,7 @@ class RetryRequest:
     outdated: Collection[str] = ()
     outdated_by: str = ""
     is_automatic: bool = False
+    keep_replaced: bool = False
 
 
 @frozen

@@ -383,9 +383,10 @@ class PipelineStore:
         removed: Collection[str] | None = None,
         definition: Pipeline | None = None,
         allow_outdated: bool = False,
+        keep_replaced: bool = False,
     ) -> tuple[StageRetry, ...]:
         """Return what `retry` would do with each stage, or refuse as it would; nothing changes."""
-        request = RetryRequest(stage, again, stage_names(removed))
+        request = RetryRequest(stage, again, stage_names(removed), keep_replaced=keep_replaced)
         retry = await self._prepare_retry(
             pipeline, request, definition, allow_outdated=allow_outdated
         )
@@ -412,6 +413,7 @@ class PipelineStore:
         removed: Collection[str] | None = None,
         definition: Pipeline | None = None,
         allow_outdated: bool = False,
+        keep_replaced: bool = False,
     ) -> None:
         """Retry a pipeline's failed jobs, and rerun the stages that used their data.
 
@@ -436,6 +438,8 @@ class PipelineStore:
                 restart, and so do all later stages.
             allow_outdated: retry even if another run for the same scheduled time has replaced this
                 one. It may then overwrite the newer results.
+            keep_replaced: use the results of a finished stage, although a release has replaced it
+                by one with another name and function.
 
         Raises:
             PipelineStillRunning: it is stopping, or is running without a failure or a new
@@ -446,7 +450,7 @@ class PipelineStore:
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: there is no such stage, or the definition is invalid.
         """
-        request = RetryRequest(stage, again, stage_names(removed))
+        request = RetryRequest(stage, again, stage_names(removed), keep_replaced=keep_replaced)
         await self._repair(
             pipeline, request, definition, overlap=overlap, allow_outdated=allow_outdated
         )

@@ -11,6 +11,7 @@ It runs in the test kit, where a month passes at once. Four rules hold:
 """
 
 import contextlib
+import re
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from contextlib import suppress
@@ -310,8 +311,16 @@ class _Story:
                     ways[way]()
                 except Refused as error:
                     self._note(f"refused: {error}")
+                    self._follow_advice(str(error))
                 kit.advance(minutes=1)
         return bool(days)
+
+    def _follow_advice(self, refusal: str) -> None:
+        """Keep the work of a stage that looks replaced; the releases only rename its function."""
+        for pipeline in re.findall(r"pipeline retry (\w+) --keep-replaced", refusal):
+            self._note(f"keep the replaced stage of {pipeline}")
+            with suppress(Refused):
+                self.app.pipelines.retry(pipeline, keep_replaced=True)
 
     def _ways(self, kit: Kit, day: IntervalRecord) -> dict[str, Callable[[], object]]:
         """Return the commands with which an operator could repair a day, by name."""

@@ -6,6 +6,7 @@ elections      its candidacy as steward and as waker
 chores         the work of those two roles
 chore_import   imports that work after the first jobs have started
 subscriptions  the event handlers of its application
+deleted_handlers  removes the subscriptions of those that it no longer has
 rules_mirror   the rules that the space records for its workers
 clock_check    compares its clock with those of the members
 exit_rules     lets it leave after a number of jobs, or when idle

@@ -21,9 +21,7 @@ class Member:
         client = context.client
         settings = context.settings
         pool = context.pool
-        self.subscriptions = Subscriptions(
-            client, settings.places, lambda: pool.application.subscriptions
-        )
+        self.subscriptions = Subscriptions(context.job_space, lambda: pool.application)
         self.rules = RulesMirror(client, settings.places, pool)
         self.exit_rules = ExitRules(settings, context.counters, context.held.by_claim)
         self.elections = Elections(context.job_space, context.lease, settings, pool)

@@ -269,6 +269,9 @@ async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) 
     "--overlap", is_flag=True, help="Retry even if the schedule has another unfinished run."
 )
 @click.option("--allow-outdated", is_flag=True, help="Retry even if a later run has replaced it.")
+@click.option(
+    "--keep-replaced", is_flag=True, help="Use the results of stages that new code has replaced."
+)
 @removed_options
 @click.option(
     "--definition",
@@ -300,7 +303,7 @@ async def retry(
         coord pipeline retry ID --stage load --again
     """
     asked = {"again": again, "overlap": options["overlap"], "removed": removed_stages(options)}
-    asked["allow_outdated"] = options["allow_outdated"]
+    asked |= {name: options[name] for name in ("allow_outdated", "keep_replaced")}
     if options["definition"]:
         async with using_catalog(store.client, store.places, checks=True) as catalog:
             asked["definition"] = find_pipeline(options["definition"], catalog)
