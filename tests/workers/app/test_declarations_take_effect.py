@@ -4,8 +4,9 @@ import pytest
 from click.testing import CliRunner
 
 from coord.cli.jobs.schedules.schedule import schedule as schedule_command
-from coord.workers import App, JobTemplate, Kit, Pipeline, Stage, listed
+from coord.workers import App, Kit, Pipeline, Stage, listed
 from coord.workers.child.job_functions import loaded
+from coord.workers.pipelines.spec import JobTemplate
 
 
 def shop():
