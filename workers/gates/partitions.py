@@ -31,7 +31,7 @@ from coord.workers.jobs.lifecycle.partition_records import (
     is_mark,
     mark_key,
 )
-from coord.workers.jobs.run_info import RunInfo
+from coord.workers.jobs.run_info import RunInfo, local_time
 from coord.workers.timetable.zones import find_zone, first_shown, offset_at
 
 DAYS_AGO_MAX = 366
@@ -74,7 +74,8 @@ class Window:
             return cls._between(
                 period.first_day, period.last_day, period.start, period.end, period.zone
             )
-        start, end = run.interval
+        start = local_time(run._last_skip_unix_ms or run.previous_unix_ms, run.zone)
+        end = run.due
         first_day = min(start.date() + _ONE_DAY, run.day) - timedelta(days_ago)
         last_day = run.day - timedelta(days_ago)
         has_interval = run.previous_unix_ms < run.due_unix_ms

@@ -124,6 +124,8 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, weakre
     # first field comes from stewards below format level 9, whose workers then refuse `day`.
     _merges_days: bool = False
     _notes_reads: Annotated[bool, Since(9, is_optional=True)] = False
+    # The last skipped time within the interval. Only the partitions after it are this run's input.
+    _last_skip_unix_ms: Annotated[int, Since(9, is_optional=True)] = 0
 
     @property
     def period(self) -> Period:

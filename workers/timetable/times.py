@@ -200,6 +200,19 @@ def interval_start(rule: Rule, due_unix_ms: int) -> int:
     return guess if previous is None else previous
 
 
+def last_skip(rule: Rule, after_unix_ms: int, due_unix_ms: int) -> int:
+    """Return the time before a scheduled time if it is skipped and after a bound; otherwise 0."""
+    gaps = rule.calendar.gaps if rule.calendar else ()
+    skips = [gap for gap in gaps if gap.kind == "skip" and gap.last_unix_ms > after_unix_ms]
+    if rule.calendar is None or not skips:
+        return 0
+    moves = tuple(gap for gap in gaps if gap.kind == "move")
+    unstopped_rule = replace(rule, calendar=replace(rule.calendar, gaps=moves))
+    previous = previous_due(unstopped_rule, due_unix_ms) or 0
+    is_skipped = previous > after_unix_ms and any(gap.covers(previous) for gap in skips)
+    return previous if is_skipped else 0
+
+
 def anchor_of(rule: Every) -> int:
     """Return the first scheduled time of an `Every` rule, ignoring its calendar."""
     if rule.anchor_unix_ms or rule.zone == "UTC":

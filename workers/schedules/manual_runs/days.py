@@ -19,8 +19,10 @@ from coord.workers.pipelines.gating.run_gates import signal_prefixes
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.repair import format_decision
 from coord.workers.schedules.edits.edits import EditContext
+from coord.workers.schedules.edits.occurrence_status import read_series
 from coord.workers.schedules.manual_runs.lookup import intervals, known_schedule
 from coord.workers.schedules.manual_runs.run_arguments import Day, span
+from coord.workers.schedules.manual_runs.skipped_intervals import find_skipped_intervals
 from coord.workers.schedules.schedule import encode
 from coord.workers.schedules.scheduler.firing import ScheduleSnapshot, unchanged
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
@@ -174,6 +176,18 @@ def can_be_marked(record: IntervalRecord) -> bool:
     return record.is_hole or record.state == "unknown"
 
 
+async def read_named_intervals(
+    context: EditContext, snapshot: ScheduleSnapshot, first: Day, last: Day
+) -> list[IntervalRecord]:
+    """Read the intervals of a period, or the skipped times of a single day or time without any."""
+    records = await intervals(context, snapshot, first, last)
+    if records or first != last:
+        return records
+    series = await read_series(context.job_space, snapshot.schedule, snapshot.state, all_runs=True)
+    first_unix_ms, last_unix_ms = span(first, snapshot.schedule.rule.zone)
+    return find_skipped_intervals(series, first_unix_ms - 1, min(last_unix_ms, series.now_unix_ms))
+
+
 async def mark_done(
     context: EditContext,
     name: str,
@@ -190,7 +204,7 @@ async def mark_done(
     tries = 0
     while tries < TRIES_MAX:
         snapshot = await known_schedule(context, name)
-        records = await intervals(context, snapshot, first, last)
+        records = await read_named_intervals(context, snapshot, first, last)
         holes = [
             record
             for record in records

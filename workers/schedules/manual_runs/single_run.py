@@ -50,6 +50,7 @@ from coord.workers.schedules.manual_runs.run_arguments import (
     span,
     validate_params,
 )
+from coord.workers.schedules.manual_runs.skipped_intervals import find_skipped_intervals
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.schedule import (
     Cause,
@@ -314,7 +315,15 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
 
 
 def _bind_to_occurrence(options: RunOptions, series: Series) -> RunOptions:
-    """Turn a `repair` for `due` into a request for its occurrence, which succeeds only once."""
+    """Turn a request for `due` into one for its occurrence, which succeeds only once.
+
+    That applies to a `repair`, and to a skipped time of a pipeline, which has no interval yet.
+    """
+    if options.due is not None and not options.stage:
+        first, last = span(options.due, series.schedule.rule.zone)
+        skipped = find_skipped_intervals(series, first - 1, min(last, series.now_unix_ms))
+        if len(skipped) == 1 and not series.timeline.interval_starts(first - 1, last, 1):
+            return evolve(options, due=None, occurrence_unix_ms=skipped[0].due_unix_ms)
     if options.repair and options.due is not None:
         due_unix_ms, _ = span(options.due, series.schedule.rule.zone)
         # Without a run or a recorded edit, nothing can have sent the occurrence.

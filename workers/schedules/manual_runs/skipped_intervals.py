@@ -2,6 +2,7 @@
 
 The interval of the next run includes a skipped time, so no gate waits for it and no backfill fills
 it. But a pipeline that processes `ctx.run.day` has lost that day, so lists show it as missing.
+It can be run or marked as done by naming it.
 """
 
 from coord.workers.schedules.occurrences.series import Series
@@ -10,7 +11,7 @@ from coord.workers.schedules.scheduler.intervals import IntervalRecord
 from coord.workers.timetable.ledger import Fate
 from coord.workers.timetable.times import dues, interval_start
 
-_SKIPPED = "it was skipped, so backfills ignore it; run it with `coord schedule occurrences send`"
+_SKIPPED = "it was skipped, so backfills ignore it; run it with `coord schedule run --due`"
 
 
 def find_skipped_intervals(

@@ -79,6 +79,7 @@ from coord.workers.timetable.times import (
     fire_unix_ms,
     interval_start,
     iso,
+    last_skip,
     next_due,
     previous_due,
 )
@@ -488,9 +489,11 @@ def _build_run_info(snapshot: ScheduleSnapshot, number: int, interval: Interval)
     schedule = snapshot.schedule
     backfill = snapshot.backfill if interval.cause is Cause.BACKFILL else None
     rule = backfill.rule if backfill and backfill.rule else schedule.rule
+    previous_unix_ms = interval.previous_unix_ms or interval_start(rule, interval.due_unix_ms)
+    may_count_input = schedule.pipeline is not None and interval.covered is None
     return RunInfo(
         due_unix_ms=interval.due_unix_ms,
-        previous_unix_ms=interval.previous_unix_ms or interval_start(rule, interval.due_unix_ms),
+        previous_unix_ms=previous_unix_ms,
         zone=rule.zone,
         params=schedule.params | (interval.params or {}),
         schedule=schedule.name,
@@ -498,6 +501,9 @@ def _build_run_info(snapshot: ScheduleSnapshot, number: int, interval: Interval)
         cause=interval.cause.value,
         covered=interval.covered,
         _notes_reads=interval.merges_days(rule.zone),
+        _last_skip_unix_ms=last_skip(rule, previous_unix_ms, interval.due_unix_ms)
+        if may_count_input
+        else 0,
     )
 
 

@@ -250,7 +250,7 @@ class ScheduleRuns(ScheduleReads):
     ) -> tuple[datetime, ...]:
         """Return the scheduled times that `mark_done` would mark; nothing is changed."""
         snapshot = await known_schedule(self._context, name)
-        records = await lookup.intervals(self._context, snapshot, first, last or first)
+        records = await days.read_named_intervals(self._context, snapshot, first, last or first)
         return tuple(record.due for record in records if days.can_be_marked(record))
 
     async def plan_signal(self, name: str, signal: str, due: Day) -> str:

@@ -1,0 +1,90 @@
+"""A run counts only its own input, and a skipped time can be run or marked as done by its name."""
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from coord.errors import Refused
+from coord.workers import Drained, Limit, Pipeline, Stage, listed
+from coord.workers.jobs.run_info import RunInfo
+from tests.workers.pipelines.sales import march
+
+GOLDEN = Path(__file__).parents[2] / "golden/run-after-skip-level-9.json"
+
+
+def skip_first_night(sales):
+    sales.app.schedules.skip("nightly")
+    sales.send(1, north=10, south=20)
+    sales.kit.advance(days=1, hours=4)
+
+
+def states(sales):
+    records = sales.app.schedules.intervals("nightly", march(1), march(1))
+    return [record.state for record in records]
+
+
+def test_the_night_after_a_skip_waits_for_its_own_uploads(sales):
+    skip_first_night(sales)
+    assert sales.published == []
+    sales.send(2, north=1, south=2)
+    assert sales.published == [(2, 3)]
+    sales.send(1, south=25)
+    assert sales.outdated() == []
+    sales.send(2, south=5)
+    assert sales.outdated() == [2]
+
+
+def test_a_skipped_night_runs_when_it_is_named_but_not_in_a_backfill(sales):
+    skip_first_night(sales)
+    sales.send(2, north=1, south=2)
+    schedules = sales.app.schedules
+    assert not schedules.plan_backfill("nightly", march(1), march(2), missing=True)
+    schedules.run("nightly", due=march(1))
+    sales.kit.run()
+    assert sales.published == [(2, 3), (1, 30)]
+    assert states(sales) == ["done"]
+    with pytest.raises(Refused):
+        schedules.run("nightly", due=march(1))
+
+
+def test_a_skipped_night_is_marked_as_done_only_when_it_is_named(sales):
+    skip_first_night(sales)
+    sales.send(2, north=1, south=2)
+    schedules = sales.app.schedules
+    assert schedules.plan_mark_done("nightly", march(1), march(2)) == ()
+    planned = schedules.plan_mark_done("nightly", march(1))
+    assert [due.day for due in planned] == [1]
+    assert schedules.mark_done("nightly", march(1), reason="closed") == planned
+    assert states(sales) == ["done"]
+    assert schedules.plan_mark_done("nightly", march(1)) == ()
+    assert sales.published == [(2, 3)]
+
+
+@pytest.mark.parametrize("is_queue_busy", [False, True])
+def test_drained_waits_for_a_job_without_a_partition(sales, is_queue_busy):
+    count = sales.app.job_type("count").options(queue="uploads")
+    count.options(delay="5h").enqueue(1)
+    if is_queue_busy:  # with another day's upload, so that it never becomes idle
+        sales.app.limits.set("closed", Limit(concurrency=0))
+        sales.upload.options(limits=["closed"]).enqueue(march(9), "north", 1)
+    sales.send(1, north=10, south=20)
+    sales.kit.advance(hours=4, minutes=59)
+    assert sales.published == []
+    sales.kit.advance(minutes=3)
+    assert sales.published == [(1, 30)]
+
+
+def test_drained_does_not_wait_for_the_jobs_of_pipelines(sales):
+    sales.release(Drained("uploads"))
+    sales.send(1, north=10)
+    sales.app.jobs.pause("uploads")
+    call = sales.app.job_type("count").options(queue="uploads").call(1)
+    sales.app.pipelines.start(Pipeline("other", (Stage("count", listed(call)),)))
+    sales.kit.advance(hours=4)
+    assert sales.published == [(1, 10)]
+
+
+def test_the_stored_start_of_the_input_keeps_its_form():
+    run = RunInfo(172_800_000, 0, _last_skip_unix_ms=86_400_000)
+    assert msgspec.json.encode(run) == GOLDEN.read_bytes().strip()
