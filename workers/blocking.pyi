@@ -377,6 +377,7 @@ class PipelineStore:
         removed: Collection[str] | None = ...,
         definition: Pipeline | None = ...,
         allow_outdated: bool = ...,
+        keep_replaced: bool = ...,
     ) -> tuple[StageRetry, ...]:
         """Return what `retry` would do with each stage, or refuse as it would; nothing changes."""
     def retry(
@@ -389,6 +390,7 @@ class PipelineStore:
         removed: Collection[str] | None = ...,
         definition: Pipeline | None = ...,
         allow_outdated: bool = ...,
+        keep_replaced: bool = ...,
     ) -> None:
         """Retry a pipeline's failed jobs, and rerun the stages that used their data."""
     def mark_done(

@@ -14,6 +14,7 @@ SLEEPS = {
     "tests/workers/alerts/test_monitor.py": "a check takes longer than its interval",
     "tests/workers/console/shop_runs.py": "sample jobs take time, so that screenshots have bars",
     "tests/workers/jobs/test_follow_log.py": "a job prints nothing for some virtual time",
+    "tests/workers/pipelines/building/test_stage_keys.py": "jobs take virtual time",
     "tests/workers/worker/hanging_app.py": "a hook that is slow to free its device",
     "tests/workers/worker/running/test_hangs_and_stops.py": "jobs take virtual time",
 }

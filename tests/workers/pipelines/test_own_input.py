@@ -66,8 +66,9 @@ def test_drained_waits_for_a_job_without_a_partition(sales, is_queue_busy):
     count = sales.app.job_type("count").options(queue="uploads")
     count.options(delay="5h").enqueue(1)
     if is_queue_busy:  # with another day's upload, so that it never becomes idle
-        sales.app.limits.set("closed", Limit(concurrency=0))
-        sales.upload.options(limits=["closed"]).enqueue(march(9), "north", 1)
+        sales.app.limits.set("daily", Limit(rate=1, period="1d"))
+        for shop in ("north", "south"):
+            sales.upload.options(limits=["daily"]).enqueue(march(9), shop, 1)
     sales.send(1, north=10, south=20)
     sales.kit.advance(hours=4, minutes=59)
     assert sales.published == []

@@ -126,7 +126,7 @@ def test_every_way_continues_by_the_current_definition(kit: Kit, way: str) -> No
 
 
 @pytest.mark.parametrize(
-    "stages", [(stage("scan", "other"), sending()), (stage("scan"), sending("mail", job=mail))]
+    "stages", [(stage("scan", "other"), sending()), (stage("scan"), sending("send", job=mail))]
 )
 def test_changed_jobs_repeat_nothing_and_the_run_says_so(kit: Kit, stages: Any) -> None:
     fail(kit)
@@ -139,8 +139,22 @@ def test_changed_jobs_repeat_nothing_and_the_run_says_so(kit: Kit, stages: Any) 
     assert "with an earlier definition" in app.schedules.runs("s")[-1].error
 
 
-@pytest.mark.parametrize("name", ["audit", "rebate"])
-def test_repairing_a_waiting_run_reports_a_finished_stage_with_a_new_function(kit, name):
+def test_repairing_a_waiting_run_refuses_a_finished_stage_with_a_new_name_and_function(kit):
+    release(stage("audit"), stage("post", after=("audit",), gate=Signal("go")))
+    kit.advance(hours=2)
+    changed = Stage("rebate", listed(mail.call("audit")))
+    release(changed, stage("post", after=("rebate",), gate=Signal("go")))
+    with pytest.raises(Refused, match="--stage rebate --again"):
+        app.schedules.run("s", due=DAY)
+    pipeline = app.schedules.runs("s")[-1].id
+    app.pipelines.retry(pipeline, keep_replaced=True)
+    kit.run()
+    assert ran == ["audit 1"]
+    assert "with an earlier definition" in app.pipelines.status(pipeline).lacks[0]
+
+
+def test_repairing_a_waiting_run_reports_a_finished_stage_with_a_new_function(kit):
+    name = "audit"
     release(stage("audit"), stage("post", after=("audit",), gate=Signal("go")))
     kit.advance(hours=2)
     changed = Stage(name, listed(mail.call("audit")))

@@ -52,7 +52,7 @@ def test_a_delay_has_no_meaning_in_a_pipeline() -> None:
         listed(read.options(delay=0.001).call("x", "a"))
 
 
-def test_a_function_with_a_unique_key_has_none_in_a_pipeline() -> None:
+def test_the_job_of_a_stage_is_enqueued_without_its_unique_key() -> None:
     job = read.options(unique=Unique(key="{path}", policy="keep"))
-    assert template(job) == template(read)
-    assert listed(job.call("x", "a")) == listed(read.call("x", "a"))
+    for call in (template(job, path="x", disk="a"), *listed(job.call("x", "a"))):
+        assert call.job("group", 0).unique == ""
