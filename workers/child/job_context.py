@@ -123,6 +123,7 @@ class FlowLink:
         self._run = run
         self._send = send
         self.is_cut = False
+        self.is_below_level_9 = context.is_below_level_9
         self._answered: threading.Event | None = None
 
     @property
@@ -248,6 +249,7 @@ class JobContext:
         self.position = run.position or job.position
         self.is_resumed = bool(self.position)
         self.is_queue_restricted = run.rules is not None and run.rules.is_queue_restricted
+        self.is_below_level_9 = run.rules is not None and run.rules.is_below_level_9
         self.stopping = CancelFlag() if stopping is None else stopping
         self._run = run.run
         self._send = send

@@ -62,9 +62,19 @@ class Values:
     """
 
     def __init__(
-        self, codecs: Codecs | None, job: str, on_level_9: Callable[[], None] = lambda: None
+        self,
+        codecs: Codecs | None,
+        job: str,
+        on_level_9: Callable[[], None] = lambda: None,
+        *,
+        is_below_level_9: bool = False,
     ) -> None:
-        """`on_level_9` is called for each encoded value that older workers would misread."""
+        """`on_level_9` is called for each encoded value that older workers would misread.
+
+        With `is_below_level_9`, such workers must be able to continue the journal. They get every
+        value as if they had encoded it themselves, and therefore with its private attributes.
+        """
+        self._is_below_level_9 = is_below_level_9
         self._on_level_9 = on_level_9
         self._codecs = codecs
         self._job = job
@@ -229,7 +239,7 @@ class Values:
     def _pack_with_shape(self, value: object, kind: Any, with_private: bool) -> tuple[bytes, bytes]:
         """Return a packed value and its shape; raise BadValue unless they restore it."""
         try:
-            plain, tree = split(value, with_private=with_private)
+            plain, tree = split(value, with_private=with_private or self._is_below_level_9)
             packed = _pack(plain)
             packed_tree = _pack(tree) if tree else b""
         except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
@@ -238,7 +248,7 @@ class Values:
         if tree:
             shape += zlib.compress(packed_tree)
             _unpack_with_shape(packed, shape, kind)
-        if LEVEL_9.encode() in packed_tree:
+        if LEVEL_9.encode() in packed_tree and not self._is_below_level_9:
             self._on_level_9()
         return packed, shape
 
