@@ -14,6 +14,7 @@ Type notes, which record what the plain form loses:
   class_traits      whether creating an object of a class runs code
   rebuilding        lets an object's own code create the attributes that are not stored
   object_state      the attributes of an object that its plain form loses
+  older_notes       the private attributes in the notes of an earlier release
 
 Objects in journals:
   classes           stores and restores the state of an object, without running its code

@@ -196,6 +196,28 @@ def zone_name_of(value: object) -> str:
     return zone.key if isinstance(zone, ZoneInfo) and zone.key else ""
 
 
+def in_zone(moment: datetime, zone_name: str) -> datetime:
+    """Return an aware datetime in a zone, with the same clock time if the zone can have its offset.
+
+    Unlike `astimezone`, this keeps a time that the zone skips, as when summer time begins.
+    """
+    zone = ZoneInfo(zone_name)
+    for fold in (0, 1):
+        local = moment.replace(tzinfo=zone, fold=fold)
+        if local.utcoffset() == moment.utcoffset():
+            return local
+    return moment.astimezone(zone)
+
+
+def _is_skipped(moment: datetime) -> bool:
+    """Tell whether the zone of an aware datetime skips its clock time."""
+    before, after = (
+        datetime.combine(moment.date(), moment.timetz().replace(fold=fold)).utcoffset()
+        for fold in (0, 1)
+    )
+    return before is not None and after is not None and before < after
+
+
 def split(value: Any, *, with_private: bool = True) -> tuple[Any, Any]:
     """Return a value's plain form and its shape. The shape is None if the value is plain.
 
@@ -207,7 +229,7 @@ def split(value: Any, *, with_private: bool = True) -> tuple[Any, Any]:
     - (class name, None), for a class that `from_plain` restores; a frozendict adds LEVEL_9 and
       the shapes of its items
     - ("hex", None), ("zone", zone name) or ("http", library), for a large integer, a datetime with
-      a named zone, or an object of an HTTP library
+      a named zone, or an object of an HTTP library; a time that its zone skips adds LEVEL_9
 
     Without `with_private`, it omits private attributes, and the excluded fields that have their
     defaults. LEVEL_9 among the fields of an object then tells `join` to run the object's code.
@@ -249,7 +271,7 @@ class _Splitter:
                 is_plain = name == "list" and not any(shapes)
                 return tuple(plain for plain, _ in items), None if is_plain else (name, shapes)
         if zone := zone_name_of(value):
-            return to_plain(value), ("zone", zone)
+            return to_plain(value), ("zone", zone, *[LEVEL_9] * _is_skipped(value))
         if library := http_values.library_of(cls):
             return http_values.split(value), ("http", library)
         return to_plain(value), (qualified_name(cls), None)
@@ -324,7 +346,8 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = (), *, may_import: b
     join_part = functools.partial(join, likely=likely, may_import=may_import)
     find = functools.partial(find_class, likely=likely, may_import=may_import)
     if name == "zone":
-        return from_plain(plain, datetime).astimezone(ZoneInfo(detail))
+        moment = from_plain(plain, datetime)
+        return in_zone(moment, detail) if model_details else moment.astimezone(ZoneInfo(detail))
     if name == "hex":
         return int(plain, 16)
     if name == "http":

@@ -13,7 +13,6 @@ from enum import Enum
 from itertools import repeat
 from operator import itemgetter
 from typing import Any
-from zoneinfo import ZoneInfo
 
 import msgspec
 
@@ -43,7 +42,7 @@ from coord.workers.values.class_traits import (
     traits_of,
     union_runs_code,
 )
-from coord.workers.values.classes import restore_all, restore_object
+from coord.workers.values.classes import in_zone, restore_all, restore_object
 from coord.workers.values.conversion import convert, instantiate
 from coord.workers.values.object_state import restore_attribute
 from coord.workers.values.plain import from_plain
@@ -181,7 +180,7 @@ class _Builder:
         """Return a datetime in the zone of its node; any other value as it is."""
         if node.zone and isinstance(value, datetime):
             try:
-                return value.astimezone(ZoneInfo(node.zone))
+                return in_zone(value, node.zone)
             except KeyError, OSError, ValueError, OverflowError:
                 _warn(self._subject, f"the time zone {node.zone!r:.100} is not available here")
         return value

@@ -488,6 +488,7 @@ VALUES = {
     "recursive alias": (Json, {"paid": [1, {"by": None}]}),
     "generic recursive alias": (Nested[Decimal], [Decimal(1), [[Decimal(2)]]]),
     "datetime in a zone": (datetime, LESSON),
+    "time that its zone skips": (datetime, LESSON.replace(month=3, day=30, fold=0)),
     "zones in a list": (list[datetime | None], [MOMENT, LESSON, None]),
     "zone with a validator": (pydantic.AwareDatetime, LESSON),
     "zones in a model": (

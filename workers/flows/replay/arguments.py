@@ -6,6 +6,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from coord.workers.codecs.type_notes import read_argument_notes
 from coord.workers.errors import BadArguments
 from coord.workers.flows.ordered_sets import with_stable_sets
 from coord.workers.flows.plain_values import BadValue
@@ -15,6 +16,7 @@ from coord.workers.flows.values import UNREADABLE_VALUE
 from coord.workers.functions.arguments import replace_arguments
 from coord.workers.jobs.fields.type_notes import warn_of_lost_types
 from coord.workers.jobs.job import type_notes_of
+from coord.workers.values.older_notes import has_private_state
 
 WITHOUT_NOTES = "a worker below format level 7 has started the durable function"
 Noted = dict[str | int, object]
@@ -95,7 +97,9 @@ def _build_record(
     if names := kwargs.keys() & {*run.declared.validated(), *noted_names}:
         with suppress(*UNREADABLE_VALUE):
             arguments = {name: kwargs[name] for name in names}
-            value, shape = run.values.encode_as(arguments, Any, with_private=False)
+            notes = read_argument_notes(run.declared.codecs, run.link.job)
+            with_private = any(has_private_state(note, arguments) for note in notes.values())
+            value, shape = run.values.encode_as(arguments, Any, with_private=with_private)
             return Record(Kind.ARGUMENTS, Status.DONE, value=value, types=shape)
     return None
 

@@ -22,6 +22,7 @@ from coord.workers.functions.arguments import runs_code
 from coord.workers.jobs.fields.type_notes import warn_of_lost_types
 from coord.workers.jobs.lifecycle.durable import SentSignal, decode_signal
 from coord.workers.values.note_reader import UNREAD, read_with_note
+from coord.workers.values.older_notes import has_private_state
 
 
 @frozen
@@ -87,9 +88,11 @@ class Signals:
     def _encode_with_classes(self, head: Head, kind: Any) -> dict[str, bytes]:
         """Return the fields of a record for a validated signal; none if they cannot hold it."""
         values = self._run.values
+        codecs = self._run.declared.codecs
         try:
-            read = _read_signal(values, self._run.declared.codecs, head, kind)
-            value, shape = values.encode_as(read, kind, with_private=False)
+            read = _read_signal(values, codecs, head, kind)
+            with_private = has_private_state(_read_note(values, codecs, head.signal), read)
+            value, shape = values.encode_as(read, kind, with_private=with_private)
         except BadValue:
             if head.signal.type_note:
                 warn_of_lost_types(_describe(head), "it cannot be recorded with its classes")
@@ -110,12 +113,18 @@ def _read_signal(values: Values, codecs: Codecs | None, head: Head, kind: Any) -
     """
     signal = head.signal
     if signal.type_note and kind is not Any:
-        is_trusted = not lacks_seal(codecs, signal.type_note)
-        note = values.decode(signal.type_note, str) if is_trusted else UNREADABLE_NOTE
+        note = _read_note(values, codecs, signal)
         value = read_with_note(note, values.decode(signal.value), kind, _describe(head))
         if value is not UNREAD:
             return value
     return values.decode(signal.value, kind)
+
+
+def _read_note(values: Values, codecs: Codecs | None, signal: SentSignal) -> str:
+    if not signal.type_note:
+        return ""
+    is_trusted = not lacks_seal(codecs, signal.type_note)
+    return str(values.decode(signal.type_note, str)) if is_trusted else UNREADABLE_NOTE
 
 
 def _describe(head: Head) -> str:
