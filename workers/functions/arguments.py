@@ -269,6 +269,13 @@ class Signature:
                     restored[name] = value
         return restored
 
+    def restore_some(self, args: Mapping[str, object]) -> dict[str, object]:
+        """Reverse `bind_some`: return arguments as the function gets them."""
+        noted = self.read_notes(args)
+        return {
+            name: noted[name] if name in noted else self.typed(name, args[name]) for name in args
+        }
+
     def by_position(self, named: Mapping[str, object]) -> dict[str | int, object]:
         """Return arguments by name; the positional-only ones by their position."""
         positions = {

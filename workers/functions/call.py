@@ -286,6 +286,9 @@ class Call(Generic[R_co]):  # noqa: UP046  # checkers would not infer its varian
     module: str = attrs.field(default="", eq=False, repr=False)
     declared: JobOptions | None = attrs.field(default=None, eq=False, repr=False)
     defaults: Defaults = attrs.field(default=NO_DEFAULTS, eq=False, repr=False)
+    _restore: Callable[[Mapping[str, object]], Mapping[str, object]] | None = attrs.field(
+        default=None, eq=False, repr=False
+    )
 
     def with_headers(self, headers: Mapping[str, str]) -> Call[R_co]:
         """Return a copy with additional headers, replacing headers that have the same names."""

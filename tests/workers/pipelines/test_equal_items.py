@@ -8,11 +8,11 @@ import sys
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 from zoneinfo import ZoneInfo
 
 import pytest
-from pydantic import BaseModel, Field, RootModel
+from pydantic import AfterValidator, BaseModel, Field, RootModel
 
 from coord.workers import App, Encryption, Kit, PipelineBuilder, all_done
 from coord.workers.jobs.fields.type_notes import decode_note, encode_note
@@ -187,3 +187,78 @@ def test_an_encrypted_constant_changes_only_with_its_value(monkeypatch):
         assert mailing.correct(kit, eve=1) == ["eve"]
         mailing.deploy("8h", "Corrected statement")
         assert mailing.correct(kit) == ["ann", "bob", "eve"]
+
+
+@dataclass
+class Payout:
+    payee: str
+    amount: Decimal
+
+
+class Terms(BaseModel):
+    rate: Decimal
+    currency: str = "EUR"
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_equal_decimals_in_constants_change_no_item(is_encrypted):
+    app = App(codecs=[Encryption(KEYS)] * is_encrypted)
+    ran = []
+
+    @app.job(queue="uploads", partition="{day}", latest_wins=True)
+    def upload(day: str) -> None: ...
+
+    @app.job(plain_result=True)
+    def payees() -> list[str]:
+        return ["ann"]
+
+    @app.job
+    def mail(payee: str, terms: Terms) -> None:
+        ran.append(f"mail {terms.rate} {sorted(terms.model_fields_set)}")
+
+    @app.job
+    def remit(payout: Payout) -> None:
+        ran.append(f"remit {payout.amount!r}")
+
+    @app.job
+    def label(text: str) -> None:
+        ran.append(f"label {text}")
+
+    def run_with(text):
+        night = PipelineBuilder("payouts")
+        found = night.stage(payees, gate=all_done("uploads", 1))()
+        night.stage(mail, item_key="{payee}")(found.each(), Terms(rate=text))
+        calls = [remit.call(Payout("ann", Decimal(text)))]
+        night.calls("remit", calls, item_key="all", after=found)
+        night.stage(label, item_key="all", after=found)(text)
+        app.schedule("payouts", "0 3 * * *", night.build(), covers="previous day", recompute="35d")
+        ran.clear()
+        upload.enqueue("2031-03-01")
+        kit.advance(hours=4)
+        return sorted(ran)
+
+    with Kit(app, start="2031-03-02T00:00:00") as kit:
+        assert run_with("10.50") == ["label 10.50", "mail 10.50 ['rate']", "remit Decimal('10.50')"]
+        assert run_with("10.5") == ["label 10.5"]
+        assert run_with("10.500") == ["label 10.500"]
+        assert run_with("10.60") == ["label 10.60", "mail 10.60 ['rate']", "remit Decimal('10.60')"]
+
+
+def test_a_constant_that_is_input_is_still_validated_once():
+    class Fee(BaseModel):
+        cents: Annotated[Decimal, AfterValidator(lambda euros: euros * 100)]
+
+    app = App()
+    charged = []
+
+    @app.job
+    def charge(fee: Fee) -> None:
+        charged.append(fee.cents)
+
+    night = PipelineBuilder("fees")
+    night.calls("input", [charge.call({"cents": "2"})], item_key="all")
+    night.calls("object", [charge.call(Fee(cents=2))], item_key="all")
+    with Kit(app, start="2031-03-02T00:00:00") as kit:
+        app.schedule("fees", "0 3 * * *", night.build())
+        kit.advance(hours=4)
+    assert charged == [200, 200]

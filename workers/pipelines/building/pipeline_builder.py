@@ -15,6 +15,7 @@ from coord.workers.functions.call import Call, refuse_non_calls
 from coord.workers.functions.foreign_tasks import ForeignTask, job_type_of
 from coord.workers.functions.function import JobType
 from coord.workers.gates.conditions import Condition, Timeout
+from coord.workers.pipelines.building.comparable_constants import comparable_args, comparable_call
 from coord.workers.pipelines.building.placeholder import Placeholder, refuse_nested
 from coord.workers.pipelines.building.stages import listed, template_with
 from coord.workers.pipelines.checks import check
@@ -129,12 +130,10 @@ class PipelineBuilder:
                 Output,
             )
             if any(isinstance(argument, _STAGE_REFERENCES) for argument in arguments):
-                return self._add_stage(
-                    name,
-                    self._build_source_fields(job_type, _bind_by_name(job_type, args, kwargs)),
-                    options,
-                )
-            return self._add_stage(name, {"jobs": listed(job_type.call(*args, **kwargs))}, options)
+                named = _bind_by_name(job_type, args, kwargs)
+                sources = self._build_source_fields(job_type, named, options)
+                return self._add_stage(name, sources, options)
+            return self._add_listed_stage(name, [job_type.call(*args, **kwargs)], options)
 
         return add
 
@@ -150,7 +149,7 @@ class PipelineBuilder:
         refuse_non_calls(calls)
         for call in calls:
             refuse_nested(call.name, call.args, Output)
-        return self._add_stage(name, {"jobs": listed(*calls)}, options)
+        return self._add_listed_stage(name, calls, options)
 
     def build(self) -> Pipeline:
         """Return the pipeline, to be started or scheduled.
@@ -167,6 +166,13 @@ class PipelineBuilder:
         )
         check(pipeline)
         return pipeline
+
+    def _add_listed_stage(
+        self, name: str, calls: Iterable[Call[Any]], options: StageOptions
+    ) -> Output[Any]:
+        if options.get("item_key"):
+            calls = map(comparable_call, calls)
+        return self._add_stage(name, {"jobs": listed(*calls)}, options)
 
     def _add_stage(self, name: str, sources: dict[str, Any], options: StageOptions) -> Output[Any]:
         """Add a stage, or raise Misuse if its name is taken or an option is unknown."""
@@ -188,7 +194,7 @@ class PipelineBuilder:
         return Output(name, self)
 
     def _build_source_fields(
-        self, job: JobType[..., Any], arguments: dict[str, object]
+        self, job: JobType[..., Any], arguments: dict[str, object], options: StageOptions
     ) -> dict[str, Any]:
         """Return the fields of a stage that say where its jobs and their arguments come from."""
         for arg in (arg for arg, value in arguments.items() if isinstance(value, Output)):
@@ -200,6 +206,8 @@ class PipelineBuilder:
         fixed_args = job.signature.bind_some(
             {arg: arguments[arg] for arg in arguments if arg not in placeholders}
         )
+        if options.get("item_key"):
+            fixed_args = comparable_args(fixed_args, job.signature.restore_some)
         call = template_with(job, fixed_args)
         inputs = dict[str, str | tuple[str, ...]]()
         sources: dict[str, Any] = {}

@@ -2,7 +2,8 @@
 
 Encrypting a value twice gives different texts. So a program that replaces a schedule's pipeline
 compares the decrypted arguments, and an unchanged call keeps its stored texts. If the key has
-changed, the call instead lists the digests of its former texts in a header.
+changed, or an equal value is spelt differently, the call instead lists the digests of its former
+texts in a header.
 """
 
 import hashlib
@@ -13,8 +14,11 @@ from msgspec.structs import replace
 
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.codec import Undecodable
+from coord.workers.codecs.type_notes import unseal_note_headers
 from coord.workers.jobs.fields.encoded import SEAL, is_marked, split_encoded
 from coord.workers.jobs.fields.headers import FORMER_CONSTANTS
+from coord.workers.jobs.fields.type_notes import decode_note, notes_in_headers
+from coord.workers.pipelines.items.canonical_form import canonical_form
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage, map_calls
 
 _FORMER_MAX = 16  # changes of the key that a call remembers
@@ -48,20 +52,21 @@ def keep_constants(old: Pipeline | None, new: Pipeline, codecs: Codecs | None) -
     """
     if old is None or codecs is None or old == new:
         return new
-    earlier: dict[str, dict[str, JobTemplate]] = {}
+    earlier: dict[object, dict[str, JobTemplate]] = {}
     for stage in old.stages:
         for call in stage.calls:
-            if meaning := _decode(call, codecs):
+            for meaning in _decode(call, codecs):
                 earlier.setdefault(meaning, {})[stage.name] = call
 
     def keep(call: JobTemplate, stage: Stage) -> JobTemplate:
-        if not (by_stage := earlier.get(_decode(call, codecs))):
+        meanings = _decode(call, codecs)
+        if not (by_stage := next(filter(None, map(earlier.get, meanings)), None)):
             return call
         former = by_stage.get(stage.name) or next(iter(by_stage.values()))  # it may be renamed
         digests = list_equal_constants(former)
         if former.args == call.args:
             del digests[0]
-        elif former.args.keys() == call.args.keys():  # which include the marks of the codecs
+        elif meanings[0] in earlier and former.args.keys() == call.args.keys():  # with the marks
             # The seal is made again, because the stage may now add other arguments.
             args = {name: value for name, value in former.args.items() if name != SEAL}
             call = replace(call, args=codecs.with_seal(call.name, args, stage.added_args))
@@ -72,10 +77,19 @@ def keep_constants(old: Pipeline | None, new: Pipeline, codecs: Codecs | None) -
     return map_calls(new, keep)
 
 
-def _decode(call: JobTemplate, codecs: Codecs) -> str:
-    """Return the function and the decoded arguments of a call; "" if none can be decoded."""
+def _decode(call: JobTemplate, codecs: Codecs) -> tuple[object, ...]:
+    """Return a call's function and decoded arguments: as they are spelt, and in canonical form.
+
+    The tuple is empty if no argument can be decoded.
+    """
     try:
         args = codecs.decode_args(call.name, call.args) if is_marked(call.args) else {}
     except Undecodable:
-        return ""
-    return repr((call.name, sorted(args.items()))) if args else ""  # `repr` tells 1 from True
+        return ()
+    if not args:
+        return ()
+    notes = notes_in_headers(unseal_note_headers(codecs, call.name, call.headers))
+    roots = {name: decoded[1] for name in notes if (decoded := decode_note(notes[name]))}
+    forms = frozenset((name, canonical_form(args[name], roots.get(name))) for name in args)
+    spelling = repr((call.name, sorted(args.items())))  # `repr` tells 1 from True
+    return spelling, (call.name, forms)
