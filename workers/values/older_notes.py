@@ -14,7 +14,7 @@ def has_private_state(note: str, value: object) -> bool:
     stored = set(_list_stored_attributes(decoded[1])) if decoded else set()
     if not stored:
         return False
-    classes = {type(part) for part in walk_mutable_parts(value, with_attributes=False)}
+    classes: set[type] = {type(part) for part in walk_mutable_parts(value, with_attributes=False)}
     return any(
         (traits_of(cls).digest, name) in stored
         for cls in filter(is_model, classes)
