@@ -2,9 +2,10 @@
 
 from msgspec.structs import replace
 
-from coord.workers.schedules.schedule import ScheduleState
+from coord.workers.schedules.schedule import Schedule, ScheduleState
 from coord.workers.schedules.scheduler.pending_intervals import first_owed, is_owed
 from coord.workers.timetable.ledger import Fate, Progress, with_row
+from coord.workers.timetable.times import dues
 
 
 def progress_of(state: ScheduleState) -> Progress:
@@ -34,11 +35,13 @@ def with_step_rows(
     return after if rows is after._rows else replace(after, _rows=rows)
 
 
-def with_edit_rows(before: ScheduleState, after: ScheduleState) -> ScheduleState:
+def with_edit_rows(old: Schedule, before: ScheduleState, after: ScheduleState) -> ScheduleState:
     """Return the state after an edit with its rows."""
     rows = after._rows
     for span in before.owed if after.skipped > before.skipped else ():
         rows = with_row(rows, (span.first.due_unix_ms - 1, span.last_unix_ms, Fate.DROPPED))
-    if after.missed > before.missed:
+    # The counter ignores a paused schedule, which can still have overdue times from before that.
+    undecided_times = dues(old.rule, before.settled_unix_ms, after.settled_unix_ms)
+    if after.missed > before.missed or (old.paused and any(undecided_times)):
         rows = with_row(rows, (before.settled_unix_ms, after.settled_unix_ms, Fate.MISSED))
     return replace(after, _rows=rows)
