@@ -26,6 +26,7 @@ START = datetime(2031, 3, 27, 0, 10, tzinfo=UTC)  # shortly before Berlin's cloc
 HOUR_MS = 3_600_000
 POLICIES = ("merge", "merge", "skip", "queue", "queue_all", "cancel_old", "allow")
 ZONES = ("UTC", "Europe/Berlin", "Asia/Kolkata")
+DROPPED_FATES = (Fate.MISSED, Fate.OVERLAPPED, Fate.DROPPED, Fate.UNCOVERED)
 FATE_OF_NOTE = {names.note: fate for fate, names in FATE_NAMES.items() if names.note}
 
 
@@ -106,8 +107,8 @@ def check_views(kit, history, *, has_older_steward):
         assert has_older_steward or fate is not Fate.UNRECORDED
         if fate is Fate.MERGED:
             assert history.is_inside_a_run(due) or has_cancelled_run
-        elif fate in (Fate.MISSED, Fate.OVERLAPPED, Fate.DROPPED, Fate.UNCOVERED):
-            assert due not in records or records[due].is_hole
+        elif fate in DROPPED_FATES and due in records:  # a rule that never ran has no intervals
+            assert records[due].is_hole
             assert history.reads != "interval" or not history.is_inside_a_run(due)
     holes = [due for due, record in records.items() if record.is_hole]
     assert not {*holes} & history.starts.keys()

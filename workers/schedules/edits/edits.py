@@ -403,8 +403,7 @@ class EditContext:
         if new is not None and spec:
             check_known(spec.value, Schedule, f"schedule {name!r}")
         state = after_edit(old, old_state, new, now, occurrences)
-        if old and old_state:
-            state = with_edit_rows(old, old_state, state)
+        state = with_edit_rows(old, old_state or state, state)
         if author.what == "skip" and old and new and old_state:
             _check_skip_in_time(old, new, (old_state, state))
         if new is not None:

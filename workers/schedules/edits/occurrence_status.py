@@ -16,7 +16,7 @@ from coord.workers.schedules.occurrences.identities import EDITS_READ
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.schedule import Schedule, ScheduleState
 from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
-from coord.workers.schedules.scheduler.intervals import FAILED, IntervalState
+from coord.workers.schedules.scheduler.intervals import FAILED
 from coord.workers.schedules.scheduler.pending_intervals import pending_backfill_intervals
 from coord.workers.schedules.scheduler.rerun_decision import (
     Facts,
@@ -29,17 +29,8 @@ from coord.workers.schedules.scheduler.stored_form import decode_state
 from coord.workers.timetable.ledger import Fate, read_uncovering
 
 RECENT_RUNS = 100
-_INTERVAL_STATES: dict[str, IntervalState] = {
-    "upcoming": "missing",
-    "not run": "missing",
-    "failed": "failed",
-    "waiting": "waiting",
-    "running": "running",
-    "succeeded": "done",
-    "unknown": "unknown",
-}
 _REASONS = {
-    "succeeded": "it has already succeeded",
+    "done": "it has already succeeded",
     "unknown": "the history no longer shows whether it succeeded",
     "running": "its run has not finished",
     "waiting": "it is due, and is waiting for a worker or for the previous run",
@@ -50,17 +41,18 @@ _REASONS = {
 class Status:
     """The state of an occurrence, and guards that fail if a retry changes that state."""
 
-    state: Literal["upcoming", "not run", "failed", "waiting", "running", "succeeded", "unknown"]
+    state: Literal["upcoming", "missing", "failed", "waiting", "running", "done", "unknown"]
     guards: tuple[Compare, ...] = ()
 
     @property
     def may_have_succeeded(self) -> bool:
         """Whether a further run could be a repetition."""
-        return self.state in ("succeeded", "unknown")
+        return self.state in ("done", "unknown")
 
     def check_open(self, *, again: bool = False) -> None:
         """Raise Refused unless the occurrence may be run; `again` allows a repetition."""
-        decision = decide(Rerun(again=again, kind="send"), Facts(_INTERVAL_STATES[self.state]))
+        facts = Facts("missing" if self.state == "upcoming" else self.state)
+        decision = decide(Rerun(again=again, kind="send"), facts)
         if decision is not RerunDecision.START:
             raise Refused(_REASONS[self.state])
 
@@ -103,7 +95,7 @@ async def read_status(job_space: JobSpace, series: Series, due_unix_ms: int) -> 
         fate, _ = series.ledger.fate_of(due_unix_ms)
         if fate is Fate.WAITING or series.is_undecided(due_unix_ms):
             return Status("waiting")
-        return Status("unknown" if series.ledger.is_forgotten(due_unix_ms) else "not run")
+        return Status("unknown" if series.ledger.is_forgotten(due_unix_ms) else "missing")
     # A retry deletes the outcome of its run, so guarding that key detects a concurrent retry. Only
     # the last run can be retried without force.
     key = job_space.places.run_outcome(series.schedule.name, firings[-1].number)
@@ -114,7 +106,7 @@ async def read_status(job_space: JobSpace, series: Series, due_unix_ms: int) -> 
         return Status("running", guards)
     if states <= FAILED:
         return Status("failed", guards)
-    return Status("succeeded" if "done" in states else "unknown", guards)
+    return Status("done" if "done" in states else "unknown", guards)
 
 
 def is_in_backfill(snapshot: ScheduleSnapshot, due_unix_ms: int) -> bool:

@@ -379,7 +379,7 @@ async def _decide_for_now(
     if (due := series.latest_due()) is None:
         return additional_run
     status = await read_status(job_space, series, due)
-    is_missed = status.state == "not run" and not series.was_stopped(due)
+    is_missed = status.state == "missing" and not series.was_stopped(due)
     if status.state != "failed" and not is_missed:
         return additional_run
     when = iso(due, schedule.rule.zone)

@@ -22,7 +22,7 @@ from coord.workers.jobs.run_info import RunStatus
 from coord.workers.schedules.fate_names import FATE_NAMES
 from coord.workers.schedules.message import searched_text, text_of
 from coord.workers.schedules.occurrences.slots import pattern_of
-from coord.workers.schedules.pauses.gaps import is_skipped, without_stops
+from coord.workers.schedules.pauses.gaps import gaps_of, is_skipped, without_stops
 from coord.workers.schedules.schedule import (
     Edit,
     Occurrence,
@@ -164,6 +164,8 @@ class ScheduleHistory(msgspec.Struct, gc=False):
         versions: the edits, oldest first.
         runs: the runs that were due or started within `read`, and the later ones that have merged
             times or have rows of the ledger; newest first.
+        merged_runs: those of `runs` that have merged times.
+        plain_after_unix_ms: no pause or gap stops a later time, so listing it needs no ledger.
         uncovering: see `Ledger`. It can change while the state does not.
         read: the period whose runs are cached; None if no runs were read.
         forgotten_unix_ms: runs up to this time may have been trimmed from the history.
@@ -178,10 +180,15 @@ class ScheduleHistory(msgspec.Struct, gc=False):
     read: Period | None = None
     forgotten_unix_ms: int = 0
     recorded: Period | None = None
+    merged_runs: Sequence[Started] = ()
+    plain_after_unix_ms: int = UNIX_MS_MAX
     uncovering: frozenset[int] = frozenset()
     _ledger: Ledger[Started] | None = None
 
     def __post_init__(self) -> None:
+        current = self.versions[-1]
+        if (timing := current.timing) and not (timing.paused or gaps_of(timing.rule)):
+            self.plain_after_unix_ms = max(self.state.settled_unix_ms, current.since_unix_ms)
         if len(self.versions) > 1 and (times := [*_exceptional_times(self.versions)]):
             self.recorded = Period(min(times) - 1, max(times))
 
@@ -316,18 +323,25 @@ def entries(past: ScheduleHistory, period: Period, times: dict[int, Settings]) -
         if line.due_unix_ms:
             line.is_followed = line.number < last_number_by_due[line.due_unix_ms]
     for due, settings in times.items():
-        if due not in last_number_by_due:
-            fate, _ = past.ledger.fate_of(due)
-            outcome, _, note = FATE_NAMES[fate]
-            # A run that has yet to start will get the current settings.
-            is_open = fate in _UNDECIDED or (
-                fate is Fate.PAUSED and due > past.state.settled_unix_ms
-            )
-            shown = past.versions[-1] if is_open and past.versions[-1].timing else settings
-            lines.append(Entry(due, past.name, 0, shown, outcome, note))
+        if due in last_number_by_due:
+            continue
+        if due > past.plain_after_unix_ms:
+            lines.append(Entry(due, past.name, 0, settings, "planned"))
+        else:
+            lines.append(_entry_without_run(past, due, settings))
     if past.recorded and past.recorded.overlaps(period):
         return _with_records(past, period, lines)
     return lines
+
+
+def _entry_without_run(past: ScheduleHistory, due: int, version_at_due: Settings) -> Entry:
+    """Return the line for a time that has no run. One that is still open has the current text."""
+    fate, _ = past.ledger.fate_of(due)
+    outcome, _, note = FATE_NAMES[fate]
+    is_open = fate in _UNDECIDED or (fate is Fate.PAUSED and due > past.state.settled_unix_ms)
+    current = past.versions[-1]
+    shown = current if is_open and current.timing else version_at_due
+    return Entry(due, past.name, 0, shown, outcome, note)
 
 
 def _shows_former_time(version: Settings, record: Occurrence) -> bool:

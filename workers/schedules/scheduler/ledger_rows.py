@@ -35,8 +35,12 @@ def with_step_rows(
     return after if rows is after._rows else replace(after, _rows=rows)
 
 
-def with_edit_rows(old: Schedule, before: ScheduleState, after: ScheduleState) -> ScheduleState:
+def with_edit_rows(
+    old: Schedule | None, before: ScheduleState, after: ScheduleState
+) -> ScheduleState:
     """Return the state after an edit with its rows."""
+    if old is None:
+        return after
     rows = after._rows
     for span in before.owed if after.skipped > before.skipped else ():
         rows = with_row(rows, (span.first.due_unix_ms - 1, span.last_unix_ms, Fate.DROPPED))

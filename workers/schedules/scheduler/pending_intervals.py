@@ -77,7 +77,7 @@ def without_first_owed(state: ScheduleState) -> ScheduleState:
 
 
 def with_only_first_owed(state: ScheduleState) -> ScheduleState:
-    """Return a state in which all waiting scheduled times but the first are skipped."""
+    """Return a state in which all waiting scheduled times but the first are dropped."""
     if not state.owed:
         return state
     first = Owed(state.owed[0].first, first_owed(state))

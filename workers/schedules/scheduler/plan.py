@@ -1,10 +1,11 @@
 """Decides the next step of a schedule. Pure functions.
 
-Every scheduled time is decided once, in order: its run starts, waits, is skipped or is missed. The
-decision comes with the new state, which is written in the same transaction.
+Every scheduled time is decided once, in order: it starts, waits, is overlapped or is missed. The
+decision comes with the new state, which is written in the same transaction. These words are those
+of `ledger.Fate`; only the published counters of the state call an overlapped time "skipped".
 
 A backfill takes turns with the regular runs. A run for the past does not cause regular runs to be
-skipped: they wait for it, and for the runs that it has delayed, until the schedule has caught up.
+dropped: they wait for it, and for the runs that it has delayed, until the schedule has caught up.
 
 With `MERGE`, times wait as with `QUEUE_ALL`, and consecutive ones share a run; see `merging`.
 
@@ -198,7 +199,7 @@ def after_edit(
         return ScheduleState(settled_unix_ms=now_unix_ms)
     was_active = old is not None and not old.paused
     will_be_active = new is not None and not new.paused
-    state = _skip_unwanted_owed(state, new)
+    state = _drop_unwanted_owed(state, new)
     if old and new and _changes_only_other_days(old, new, state, now_unix_ms):
         skips = late_skips(old.rule, new.rule, max(now_unix_ms, state.settled_unix_ms))
         state = _join_intervals(state, old, new.rule)
@@ -258,14 +259,14 @@ def _changes_only_other_days(
     )
 
 
-def _skip_unwanted_owed(state: ScheduleState, new: Schedule | None) -> ScheduleState:
-    """Skip the waiting runs that a removal or the new overlap policy does not allow."""
+def _drop_unwanted_owed(state: ScheduleState, new: Schedule | None) -> ScheduleState:
+    """Drop the waiting runs that a removal or the new overlap policy does not allow."""
     if new is None or new.overlap is Overlap.CANCEL_OLD:
         state = with_only_first_owed(state)
     may_wait = state.holder or len(list(islice(owed_due_times(state), 2))) > 1
     if state.owed and (new is None or (new.overlap is Overlap.SKIP and not may_wait)):
         return msgspec.structs.replace(
-            _count_skip(state, first_owed(state)), owed=(), asked_to_end=""
+            _count_overlap(state, first_owed(state)), owed=(), asked_to_end=""
         )
     return state
 
@@ -389,7 +390,7 @@ def _reset_if_settled_ahead(state: ScheduleState, now_unix_ms: int) -> ScheduleS
 def _decide_ready_times(
     schedule: Schedule, state: ScheduleState, active_run: str | None, now_unix_ms: int
 ) -> Plan:
-    """Decide whether each ready time runs, waits, is skipped or is missed, oldest first."""
+    """Decide whether each ready time runs, waits, is overlapped or is missed, oldest first."""
     # This comes first, so that an outage with thousands of missed times takes a single step.
     old_state = state
     state = _miss_times_beyond_catch_up(schedule, state, now_unix_ms)
@@ -448,15 +449,15 @@ def _is_delayed_by_past_run(schedule: Schedule, state: ScheduleState, due_unix_m
 def _apply_overlap_policy(
     overlap: Overlap, state: ScheduleState, rule: Rule, due_unix_ms: int
 ) -> ScheduleState:
-    """Skip or queue a scheduled time that arrives while the previous run is unfinished."""
+    """Drop or queue a scheduled time that arrives while the previous run is unfinished."""
     if overlap is Overlap.SKIP or (state.owed and overlap is not Overlap.CANCEL_OLD):
-        return _count_skip(state, due_unix_ms)
+        return _count_overlap(state, due_unix_ms)
     if state.owed:
-        state = without_first_owed(_count_skip(state, first_owed(state)))
+        state = without_first_owed(_count_overlap(state, first_owed(state)))
     return with_owed(state, rule, due_unix_ms, due_unix_ms)
 
 
-def _count_skip(state: ScheduleState, due_unix_ms: int) -> ScheduleState:
+def _count_overlap(state: ScheduleState, due_unix_ms: int) -> ScheduleState:
     return msgspec.structs.replace(
         state,
         skipped=state.skipped + 1,
