@@ -22,7 +22,7 @@ from coord.django.results import (
 from coord.django.signals import send, send_async
 from coord.django.signatures import was_refused
 from coord.workers.child.job_context import JobContext
-from coord.workers.functions.context import Context, Misfit, Snooze
+from coord.workers.functions.context import Context, Misfit, Snooze, unwrap_group
 from coord.workers.jobs.fields.headers import ROW_ID
 
 
@@ -84,7 +84,9 @@ def _failed(result: Any, context: Context, error: BaseException, *, restartable:
     if was_refused(result.task, error):
         raise Misfit(f"{result.task.module_path}: {error}") from None
     runs_once = not restartable and context.max_attempts == 1 and context.position is None
-    is_cut_off = runs_once and bool(context.stopping) and not isinstance(error, Snooze)
+    is_cut_off = (
+        runs_once and bool(context.stopping) and not isinstance(unwrap_group(error), Snooze)
+    )
     if is_cut_off or context.is_failure(error):
         path = f"{type(error).__module__}.{type(error).__qualname__}"
         cast("JobContext", context._running).error_class = path

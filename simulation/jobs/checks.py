@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from coord.protocol.model import Cause, Event, EventKind
 from coord.workers.gates.gate import Gate, GateState, decode
-from coord.workers.jobs.job import JobId, decode_job, encode_outcome, enqueued_revision
+from coord.workers.jobs.job import JobId, JobOutcome, decode_job, encode_outcome, enqueued_revision
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.ledger import refund_in
@@ -232,9 +232,21 @@ class JobLog:
             if not receipt.key.startswith(self._places.space):
                 continue
             job_id = JobId.parse(receipt.key.removeprefix(self._places.space).decode())
-            if receipt.value not in map(encode_outcome, self.rules.jobs[job_id].endings):
+            if receipt.value not in map(encode_outcome, self._list_outcomes(job_id)):
                 raise Violation(f"{receipt}, and the log says {self.rules.jobs[job_id]}")
             self.counts["endings told"] += 1
+
+    def _list_outcomes(self, job_id: JobId) -> list[JobOutcome]:
+        """Return the outcomes that a wait may give: a redirect stands for those of its target."""
+        outcomes = []
+        job_ids = [job_id]
+        for current in job_ids:
+            for outcome in self.rules.jobs[current].endings:
+                if not outcome.moved_to:
+                    outcomes.append(outcome)
+                elif outcome.moved_to not in job_ids:
+                    job_ids.append(JobId.parse(outcome.moved_to))
+        return outcomes
 
     def _check_attempts(self) -> None:
         """Check that all jobs that ran are in the log, and had no more attempts than allowed."""

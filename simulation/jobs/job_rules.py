@@ -277,6 +277,8 @@ class JobRules:
                 for key, job_key in self._job_keys[job_id].items()
                 if job_key.kind is Kind.UNIQUE and self._keys[key].lease
             }
+        if not has_none and entry.job.is_durable:  # it keeps that key, until it ends
+            keys = keys - {entry.job._declared_key}
         is_passed_on = is_debounced(entry.job) and not keys
         # A replayed job of a schedule, a stage or a parent does not get its key back.
         if keys != expected and not (entry.replays or entry.is_keyless or is_passed_on):

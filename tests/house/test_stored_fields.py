@@ -26,6 +26,7 @@ NOT_STORED = (
     "job_reasons",
     "pipelines.retry_plan", "pipelines.gating.stage_partitions", "gates.explanation", "testing",
     "jobs.calls.new_job", "jobs.operations.bulk_enqueue", "doctor.failed_pushes",
+    "flows.suspensions.SuspendedGroup",
     "jobs.queries.error_groups", "pipelines.review", "pipelines.items.comparison",
     # Parts of records, which are only read.
     "doctor.celery_backlogs", "pipelines.repair._PauseSettings",

@@ -59,6 +59,7 @@ from coord.workers.functions.context import (
     Retry,
     Skip,
     Snooze,
+    unwrap_group,
 )
 from coord.workers.functions.runnable import is_coroutine as is_coroutine
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
@@ -194,7 +195,7 @@ class Execution:
                 self.run.run, self._took_us(), self._finish_log(), is_key_expired=is_refused
             )
         try:
-            return self._with_unanswered(self._outcome_for_error(error), error)
+            return self._with_unanswered(self._outcome_for_error(unwrap_group(error)), error)
         except NoAnswer:
             cause = f"{kind_of(error)}, whose text took more than {ANSWER_S:g} s"
             return self.failed(cause, replace=True)
@@ -264,10 +265,11 @@ class Execution:
     def _classified(self, failure: Failed, error: BaseException) -> Failed:
         """Add to a failure whether its error is a bug, or deliberate."""
         declared: Declaration = getattr(self.function, "declaration", None) or _UNDECLARED
+        is_durable = bool(getattr(self.function, "version", 0))
         return msgspec.structs.replace(
             failure,
             is_bug=is_lasting(error, declared),
-            is_deliberate=is_deliberate(error, declared),
+            is_deliberate=is_deliberate(error, declared, in_body=is_durable),
         )
 
     def _finish_log(self) -> str:

@@ -18,7 +18,7 @@ from coord.workers.flows.records import (
     short_name,
 )
 from coord.workers.flows.store import FlowStore, FlowView
-from coord.workers.flows.suspensions import suspended_groups
+from coord.workers.flows.suspensions import SuspendedGroup, suspended_groups
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.lifecycle.durable import DEAD, RECORDS, FlowKeys, job_under, undo_advice
@@ -46,9 +46,12 @@ async def find_flow_findings(
         text = f"{group.name} is suspended{more}"
         remedy = see(f"job show {group.sample}")
         count = sum(other_group.count for other_group in groups if other_group.queue == group.queue)
+        detail = (
+            f"{group.cause}; {_describe_next_attempt(group, store.job_space.timer.now_unix_ms())}"
+        )
         findings.append(
             warning(
-                Subject("queue", group.queue), text, group.cause, scope=group.name, remedy=remedy
+                Subject("queue", group.queue), text, detail, scope=group.name, remedy=remedy
             ).named("suspended", count)
         )
     may_warn, waits = await _scan_journals(store)
@@ -73,6 +76,16 @@ async def find_flow_findings(
             )
         )
     return tuple(findings)
+
+
+def _describe_next_attempt(group: SuspendedGroup, now_unix_ms: int) -> str:
+    """Say when suspended jobs are tried again, or that they wait for a person."""
+    next_attempt = f"next attempt in {span_text(max(group.next_attempt_unix_ms - now_unix_ms, 0))}"
+    if group.needing_person == group.count:
+        return "waiting for a person"
+    if group.needing_person:
+        return f"{group.needing_person} waiting for a person; for the others, {next_attempt}"
+    return next_attempt
 
 
 async def _scan_journals(store: JobStore) -> tuple[dict[JobId, bool], dict[JobId, Record]]:

@@ -37,6 +37,7 @@ from coord.workers.functions.context import (
     Linked,
     Snooze,
     body_here,
+    unwrap_group,
 )
 from coord.workers.functions.handle import AsyncJobHandle, JobHandle, JobResult
 from coord.workers.functions.hooks import RunningStep, select_step_hooks
@@ -146,7 +147,7 @@ class FlowBase[Done, Won](DurableContext):
         """Return whether an exception fails the running step's attempt, or else the job's."""
         if _step_here.get() is None:
             return super().is_failure(error)
-        return isinstance(error, Exception) and not isinstance(error, Snooze)
+        return isinstance(error, Exception) and not isinstance(unwrap_group(error), Snooze)
 
     def is_fatal(self, error: BaseException | None) -> bool:
         """Return whether an exception permanently fails the running step, or else the job."""

@@ -17,7 +17,8 @@ class StepFailed(Exception):
 
     This exception also has the class and attributes of the step's last exception, so `except
     CardDeclined` catches it. Attributes that cannot be serialized, or exceed 64 KiB in total, are
-    omitted.
+    omitted. If the step raised an exception group, this is one too, with a `StepFailed` for each
+    error in it, so that `except* CardDeclined` catches that.
 
     Attributes:
         details: that exception's attributes by name, including any that the ones below hide.
@@ -28,6 +29,7 @@ class StepFailed(Exception):
 
     _is_mistake = False
     _is_unintended = False
+    _was_answered = False
 
     def __init__(self, message: str, step: str = "", kind: str = "", attempts: int = 0) -> None:
         super().__init__(message)
@@ -42,6 +44,10 @@ class StepFailed(Exception):
 
     def __repr__(self) -> str:
         return f"StepFailed({self._failure_text!r})"
+
+
+class StepFailedGroup(StepFailed, ExceptionGroup[StepFailed]):
+    """The failure of a step that has raised an exception group."""
 
 
 class Suspended(BaseException):

@@ -33,11 +33,13 @@ class _Handler(NamedTuple):
         clauses: the terms of each `except` clause.
         may_catch_all: whether it has a bare `except`, or belongs to a context manager.
         raises: whether each clause contains a `raise`; a bare `except` adds a last entry.
+        is_star: whether its clauses are `except*`.
     """
 
     clauses: list[list[_Term]]
     may_catch_all: bool
     raises: list[bool]
+    is_star: bool = False
 
 
 def caught_classes(frame: FrameType, offset: int | None) -> Iterator[type]:
@@ -47,10 +49,13 @@ def caught_classes(frame: FrameType, offset: int | None) -> Iterator[type]:
             yield from _resolve_clause(clause, frame)
 
 
-def continues_after(frame: FrameType, offset: int, classes: Collection[type]) -> bool:
+def continues_after(
+    frame: FrameType, offset: int, classes: Collection[type], *, is_in_group: bool = False
+) -> bool:
     """Tell whether an error at an instruction reaches an `except` clause that has no `raise`.
 
-    `classes` are the error's class and its bases, so that broad clauses count too.
+    `classes` are the error's class and its bases, so that broad clauses count too. An error
+    that `is_in_group` reaches only `except*`.
     """
     for handler in _find_handlers(frame.f_code, offset):
         matches = [
@@ -58,7 +63,8 @@ def continues_after(frame: FrameType, offset: int, classes: Collection[type]) ->
             for clause in handler.clauses
         ]
         first_match = [*matches, True].index(True)  # or the bare `except`, if there is one
-        if handler.raises[first_match : first_match + 1] == [False]:
+        is_reached = handler.is_star or not is_in_group
+        if is_reached and handler.raises[first_match : first_match + 1] == [False]:
             return True
     return False
 
@@ -109,6 +115,7 @@ def _read_handler(instructions: Sequence[dis.Instruction], start: int) -> _Handl
     """Read the clauses of the handler whose code begins at an index."""
     clauses: list[list[_Term]] = []
     raises: list[bool] = []
+    is_star = False
     while (test := _find_test(instructions, start)) is not None:
         clauses.append(_read_terms(instructions[start:test]))
         jump = next(each for each in instructions[test:] if each.opname.startswith("POP_JUMP"))
@@ -126,7 +133,7 @@ def _read_handler(instructions: Sequence[dis.Instruction], start: int) -> _Handl
     if first == "POP_TOP":  # a bare `except`
         body = takewhile(lambda each: each.opname != "RERAISE", instructions[start:])
         raises.append(_has_raise(body))
-    return _Handler(clauses, first in ("POP_TOP", "WITH_EXCEPT_START"), raises)
+    return _Handler(clauses, first in ("POP_TOP", "WITH_EXCEPT_START"), raises, is_star)
 
 
 def _has_raise(instructions: Iterable[dis.Instruction]) -> bool:

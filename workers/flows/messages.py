@@ -141,6 +141,7 @@ class Sleep(msgspec.Struct, frozen=True, array_like=True):
         knows_cancel: whether it has seen a cancellation request, which then does not wake it.
         failed_step: the last attempt of a step whose retry it waits for.
         catches_failure: whether it continues if any of the `jobs` is dead.
+        dead_job: the job whose failure has suspended it; the end of its retry wakes it.
     """
 
     due_unix_ms: int = 0
@@ -149,6 +150,7 @@ class Sleep(msgspec.Struct, frozen=True, array_like=True):
     knows_cancel: bool = False
     failed_step: Attempt | None = None
     catches_failure: bool = False
+    dead_job: str = ""
 
 
 class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):

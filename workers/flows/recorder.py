@@ -141,6 +141,7 @@ class FlowClaim:
         is_mark_unstored: whether the job has a mark that only its outcome would store.
         is_noted: whether its scheduled run, if it has one, is already marked as having steps.
         holds_debounce: whether it has entered the line of its debounce key under this claim.
+        keeps_key: whether it has kept the unique key that this claim has borrowed for it.
         rewrites: how often this worker has changed the claimed key.
         enqueued: how many children it has enqueued under this claim.
         mark: the mark of its last write.
@@ -157,6 +158,7 @@ class FlowClaim:
     is_mark_unstored: bool = False
     is_noted: bool = False
     holds_debounce: bool = False
+    keeps_key: bool = False
     rewrites: int = 0
     enqueued: int = 0
     mark: Mark | None = None
@@ -392,7 +394,11 @@ class Recorder:
         if write.is_progress and held.attempt > 1:
             held.reset_attempts()
             job = attempts.progressed(job)
-        if job is not held.job or flow_claim.is_mark_unstored:
+        must_keep_key = bool(job._declared_key) and not flow_claim.keeps_key
+        if must_keep_key:  # not before the job names the key, or its end would not free it
+            flow_claim.keeps_key = True
+            pending_write.ops = [*pending_write.ops, keys.build_keep_key_op(job._declared_key)]
+        if job is not held.job or flow_claim.is_mark_unstored or must_keep_key:
             job_rewrite = self._build_job_rewrite(held, job)
             if job_rewrite.size_bytes > BATCH_BYTES_MAX:
                 self._queue_write(held, job_rewrite)
@@ -595,6 +601,7 @@ class Recorder:
         job_wait = JobWait(JobId.parse(request.job))
         status, revision = await find_at(job_space, job_wait.job)
         if status is None or status.state is not State.RUNNING:
+            status = await self._follow_redirect(status)
             return Answer(0, is_reached=status is not None and status.state in ENDED)
         is_claimed_here = status.kv.lease == held.kv.lease
         if is_claimed_here and self._children.lacks_room_for(job_wait.job, status.name):
@@ -711,7 +718,7 @@ class Recorder:
         outcomes = {
             job: _encode_short_outcome(outcome)
             for (job, _), kv in zip(children, kvs, strict=True)
-            if kv is not None and (outcome := decode_outcome(kv.value))
+            if kv is not None and (outcome := decode_outcome(kv.value)) and not outcome.moved_to
         }
         other_jobs = [
             JobId.parse(job) for job, _ in jobs if job not in unfinished and job not in outcomes
@@ -721,9 +728,14 @@ class Recorder:
             for job, status in zip(
                 queue_jobs, await find_all(self._store.job_space, queue_jobs), strict=True
             ):
-                if encoded := _encode_outcome_or_reason(status):
+                if encoded := _encode_outcome_or_reason(await self._follow_redirect(status)):
                     outcomes[str(job)] = encoded
         return list(outcomes.items())
+
+    async def _follow_redirect(self, status: JobStatus | None) -> JobStatus | None:
+        """Return the status of the job that has replaced a job, or else the given one."""
+        moved_to = status.ending.moved_to if status and status.ending else ""
+        return await self._store.find(moved_to) if moved_to else status
 
     async def _cancel_children(self, keys: FlowKeys, request: CancelChildren) -> Answer:
         """Cancel unfinished children, newest first; answer with those that are still running."""

@@ -8,11 +8,13 @@ record belongs to is decided by its fields, in `replay.matching`.
 
 from collections.abc import Mapping
 from enum import IntEnum
+from typing import Annotated
 
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.flows import note_codes
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JournalLine
 from coord.workers.older.codes import code_of_old_note
@@ -112,6 +114,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         is_mistake: whether a step has failed permanently because of a mistake in the code. In a
             record of format level 1, only the note says so.
         attempts_max, retry_until_unix_ms: as of a job with a retry period, once a step has failed.
+            For a suspension, the latter ends the automatic repeats of its step; 0 for never.
         is_added: only versions 0.8.0 to 0.11.0 have written it.
         diverged_order: for a suspension, the order of the oldest record that the code has missed.
         idle_order: for a waiting call, the order of the latest call when all tasks last waited.
@@ -119,6 +122,9 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         diverged_step: for a suspension, the short name of the record that the code contradicts.
         is_unintended: whether a step has failed permanently with an error that is not deliberate.
         awaited_type: for a wait, "bool", "str", "int" or "float" if it needs exactly that type.
+        was_answered: whether a step has failed permanently, and no connection or timeout caused it.
+        failing_since_unix_ms: the first of a step's consecutive failures.
+        action_count: for a suspension, how many actions of users the job had by then.
     """
 
     kind: Kind
@@ -162,6 +168,9 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     diverged_step: str = ""
     is_unintended: bool = False
     awaited_type: str = ""
+    was_answered: Annotated[bool, Since(9, is_optional=True)] = False
+    failing_since_unix_ms: Annotated[int, Since(9, is_optional=True)] = 0
+    action_count: Annotated[int, Since(9, is_optional=True)] = 0
 
     @property
     def code(self) -> str:
@@ -203,6 +212,11 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     def has_mistake(self) -> bool:
         """Whether a bug in the code made this step fail, at any format level."""
         return self.is_mistake or self.code == note_codes.MISTAKE
+
+    @property
+    def needs_person(self) -> bool:
+        """Whether this is a suspension that no replay ends before a person has acted."""
+        return self.kind is Kind.SUSPENSION and bool(self.hint or not self.due_unix_ms)
 
     @property
     def is_unreadable(self) -> bool:

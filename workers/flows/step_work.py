@@ -7,6 +7,7 @@ This "work" could otherwise run concurrently with another attempt of the step, o
 from collections.abc import Iterator
 
 from coord.workers.flows.replay.effects import Invoke
+from coord.workers.functions.context import unwrap_group
 
 
 def wait_for_work(invoke: Invoke, error: Exception | None = None) -> Iterator[float]:
@@ -22,7 +23,7 @@ def wait_for_work(invoke: Invoke, error: Exception | None = None) -> Iterator[fl
     """
     work = invoke.log.work
     if work is not None:
-        yield from work.wait_for_grace(error)
+        yield from work.wait_for_grace(None if error is None else unwrap_group(error))
         invoke.has_left_work = work.is_running()
     if not invoke.has_left_work:
         invoke.log.release_work()

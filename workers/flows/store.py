@@ -73,7 +73,12 @@ from coord.workers.jobs.operations.old_children import (
 from coord.workers.jobs.operations.wakeup import author, build_resume_txn, make_user_action
 from coord.workers.jobs.queries.business_keys import build_replay_txn
 from coord.workers.jobs.queries.lookup import find_surely, range_replies
-from coord.workers.jobs.queries.restarts import Restart, build_restart_note_ops, why_replaced
+from coord.workers.jobs.queries.restarts import (
+    Restart,
+    build_restart_note_ops,
+    why_replaced,
+    why_undone,
+)
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
@@ -680,7 +685,10 @@ class FlowStore:
         txn = PendingTxn((ops.modified(status.kv.key, "==", status.kv.mod_revision),), ())
         # Even without an action, a job that cannot continue must be refused before any change.
         dead_job = status.job if status.state is State.DEAD else None
-        if dead_job and (reason := await why_replaced(job_space, status.id, dead_job)):
+        if dead_job and (
+            reason := await why_replaced(job_space, status.id, dead_job)
+            or await why_undone(job_space, status)
+        ):
             raise JournalNotEditable(
                 f"job {status.id} needs `coord job retry --force` to continue: {reason}"
             )

@@ -4,7 +4,7 @@ The write that stores or deletes the record of a suspension does the same to the
 and so does the end of the job.
 """
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Container, Iterable
 
 import msgspec
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.lifecycle.durable import FlowKeys, UserAction
 from coord.workers.jobs.lifecycle.error_kinds import ErrorKind
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, wake
 from coord.workers.jobs.queries.error_groups import ErrorGroup
@@ -37,6 +37,8 @@ class SuspendedGroup(msgspec.Struct, frozen=True):
         first_unix_ms, last_unix_ms: when the first and the last of them were suspended.
         sample: the id of one; `coord job show` tells what helps.
         choices: what `FlowStore.resolve_all` accepts for them.
+        next_attempt_unix_ms: when the first of them is tried again; 0 if none is.
+        needing_person: how many are not tried again before a person has acted.
     """
 
     queue: str
@@ -47,6 +49,8 @@ class SuspendedGroup(msgspec.Struct, frozen=True):
     last_unix_ms: int
     sample: str
     choices: tuple[str, ...]
+    next_attempt_unix_ms: int = 0
+    needing_person: int = 0
 
 
 def index_op(keys: FlowKeys, stored: bytes) -> TxnOp:
@@ -83,8 +87,14 @@ async def suspended_jobs(
         }
 
 
-async def build_replay_txns(job_space: JobSpace, queue: str, jobs: list[JobId]) -> list[PendingTxn]:
-    """Build transactions that wake suspended jobs, or remove ended ones from the index."""
+async def build_replay_txns(
+    job_space: JobSpace, queue: str, jobs: list[JobId], repeated: Container[JobId] = ()
+) -> list[PendingTxn]:
+    """Build transactions that wake suspended jobs, or remove ended ones from the index.
+
+    For the `repeated` jobs, a reload is recorded, which permits one more attempt of their step.
+    """
+    reload = UserAction("wake", "a reload", job_space.timer.now_unix_ms())
     places = job_space.places
     txns = list[PendingTxn]()
     is_limited = bool((await job_space.client.get(places.queue(queue).limit)).kvs)
@@ -94,7 +104,11 @@ async def build_replay_txns(job_space: JobSpace, queue: str, jobs: list[JobId]) 
             index_key = FlowKeys(places, job).suspended
             txns.append(PendingTxn((ops.missing(sleeping_key),), (ops.delete(index_key),)))
         elif status.job is not None and status.state is State.LATER:
-            txns.append(wake(places, job, status.kv, status.job, queue_limited=is_limited))
+            txn = wake(places, job, status.kv, status.job, queue_limited=is_limited)
+            if job in repeated:
+                record_reload = FlowKeys(places, job).build_record_action_op(reload)
+                txn = PendingTxn(txn.compare, (*txn.ops, record_reload))
+            txns.append(txn)
     return txns
 
 
@@ -115,9 +129,15 @@ async def suspended_groups(job_space: JobSpace, queues: Iterable[str]) -> list[S
                 group = groups.get(key) or SuspendedGroup(
                     *key, 0, since_unix_ms, since_unix_ms, str(job), choices
                 )
+                due_times = (
+                    group.next_attempt_unix_ms,
+                    not record.needs_person and record.due_unix_ms,
+                )
                 groups[key] = replace(
                     group,
                     count=group.count + 1,
+                    next_attempt_unix_ms=min(filter(None, due_times), default=0),
+                    needing_person=group.needing_person + record.needs_person,
                     first_unix_ms=min(group.first_unix_ms, since_unix_ms),
                     last_unix_ms=max(group.last_unix_ms, since_unix_ms),
                 )

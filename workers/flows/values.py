@@ -17,7 +17,7 @@ from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.codecs.codec import StorageUnavailable, Undecodable
 from coord.workers.codecs.sealing import seal, unseal
 from coord.workers.flows.error_text import message_of
-from coord.workers.flows.errors import StepFailed
+from coord.workers.flows.errors import StepFailed, StepFailedGroup
 from coord.workers.flows.ordered_sets import with_stable_sets
 from coord.workers.flows.plain_values import BadValue, check_size, decode_value, pack_value
 from coord.workers.flows.records import Record
@@ -44,6 +44,9 @@ ARGUMENTS_MAX = 10
 ARGUMENT_BYTES_MAX = 200
 ERROR_BYTES_MAX = 64 * 1024  # for the fields of an exception
 ERROR_BODY_BYTES_MAX = 32 * 1024  # of an HTTP response among them
+MEMBERS_MAX = 100  # of an exception group
+_MEMBERS = "__members__"  # among the fields of an exception group
+_OF_GROUPS = ("args", "exceptions", "message")
 # A shape's first byte says whether the value had the classes of its annotation. The shape is b"" if
 # the annotation alone restores the value. Shapes of version 0.4.0 lack that byte.
 _FITTING = b"f"
@@ -173,7 +176,25 @@ class Values:
         return self._codecs.decode_output(self._job, text) if self._codecs else text
 
     def encode_error(self, error: BaseException) -> bytes:
-        """Return the classes of an exception, and those of its fields that can be kept."""
+        """Return the classes of an exception, and those of its fields that can be kept.
+
+        For an exception group, the errors in it are added, with each class at least once.
+        """
+        members = _select_members(error) if isinstance(error, ExceptionGroup) else []
+        bytes_max = ERROR_BYTES_MAX // (1 + len(members))
+        names, fields = self._split_error(error, bytes_max)
+        if members:
+            self._on_level_9()
+            fields[_MEMBERS] = [
+                (type(member).__name__, message_of(member), *self._split_error(member, bytes_max))
+                for member in members
+            ]
+        return seal(self._codecs, _pack((names, fields)))
+
+    def _split_error(
+        self, error: BaseException, bytes_max: int
+    ) -> tuple[list[str], dict[str, Any]]:
+        """Return the names of an exception's classes, and its packed fields."""
         names = [qualified_name(cls) for cls in type(error).__mro__ if _is_inheritable(cls)]
         slots = [
             name
@@ -181,10 +202,10 @@ class Values:
             for name, member in vars(cls).items()
             if inspect.ismemberdescriptor(member) and getattr(error, name, None) is not None
         ]
-        fields = {}
-        remaining_bytes = ERROR_BYTES_MAX
+        fields: dict[str, Any] = {}
+        remaining_bytes = bytes_max
         for name in (*vars(error), *slots, "args"):
-            if name.startswith("__"):
+            if name.startswith("__") or (isinstance(error, ExceptionGroup) and name in _OF_GROUPS):
                 continue
             try:
                 value = getattr(error, name)
@@ -205,7 +226,7 @@ class Values:
             else:
                 fields[name] = msgspec.Raw(packed)
                 remaining_bytes -= len(packed)
-        return seal(self._codecs, _pack((names, fields)))
+        return names, fields
 
     def decode_error(self, stored: bytes, failed: StepFailed) -> StepFailed:
         """Return a failure that also has the class and the fields of a stored exception.
@@ -215,6 +236,22 @@ class Values:
             Undecodable, StorageUnavailable: see Codec.
         """
         names, fields = _unpack(unseal(self._codecs, stored))
+        if _MEMBERS not in fields:
+            return self._join_error(names, fields, failed)
+        members = []
+        for kind, message, member_names, member_fields in fields[_MEMBERS]:
+            member = _create_blank_exception(StepFailed)
+            member.args = (f"step {failed.step} failed: {kind}: {message}".removesuffix(": "),)
+            vars(member).update(vars(failed), kind=kind, _failure_text=member.args[0])
+            members.append(self._join_error(member_names, member_fields, member))
+        group = StepFailedGroup.__new__(StepFailedGroup, str(failed), members)
+        vars(group).update(vars(failed))
+        return group
+
+    def _join_error(
+        self, names: list[str], fields: dict[str, Any], failed: StepFailed
+    ) -> StepFailed:
+        """Return `failed` with the class and the fields from `_split_error`."""
         # The body cannot name a class of a module that only the step imports.
         known_names = (
             class_name
@@ -400,6 +437,21 @@ def _encode_without_secrets(instance: Any) -> object:
 
 
 # --- exceptions ---
+
+
+def _select_members(group: ExceptionGroup[Exception]) -> list[Exception]:
+    """Return the errors in nested groups. Beyond MEMBERS_MAX, only new classes are kept."""
+    members: list[Exception] = []
+    classes: set[type] = set()
+    errors: list[Exception] = [group]
+    while errors:
+        error = errors.pop()
+        if isinstance(error, ExceptionGroup):
+            errors += reversed(error.exceptions)
+        elif len(members) < MEMBERS_MAX or type(error) not in classes:
+            members.append(error)
+            classes.add(type(error))
+    return members
 
 
 def _is_inheritable(cls: type) -> bool:

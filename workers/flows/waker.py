@@ -15,12 +15,13 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import aclosing
 
+from coord.client import ops
 from coord.errors import CoordError
 from coord.protocol.model import KeyValue
 from coord.recipes.mirror import Mirror
-from coord.recipes.parts.interfaces import UntilCompacted, next_batch
+from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.paging import Pages, read_keys
-from coord.recipes.parts.waits import first_of
+from coord.recipes.parts.waits import first_of, until_gone
 from coord.workers.flows.suspensions import build_replay_txns, suspended_jobs
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.lifecycle.durable import decode_awaited, job_under, signal_name
@@ -100,10 +101,46 @@ class _Waker:
                         if task := waits.pop(key, None):
                             task.cancel()
                         if kv := awaited.keys.get(key):
-                            waits[key] = group.create_task(self._wait_for_awaited_jobs(kv))
+                            waits[key] = group.create_task(self._wait_for_key(kv))
                     changed = [event.kv.key for event in await awaited.change()]
         except* CoordError as errors:
             raise errors.exceptions[0] from None
+
+    async def _wait_for_key(self, kv: KeyValue) -> None:
+        prefix = self._places.awaited_retries
+        if kv.key.startswith(prefix) and (parent := job_under(prefix, kv.key)):
+            await self._wait_for_retry(parent, kv)
+        else:
+            await self._wait_for_awaited_jobs(kv)
+
+    async def _wait_for_retry(self, parent: JobId, entry: KeyValue) -> None:
+        """Wake a suspended function when its dead job ends again; delete the entry once it runs."""
+        client = self._tenure.client
+        reply = await client.get(self._places.queue(parent.queue).later + parent.item.encode())
+        if (kv := only(reply)) and kv.mod_revision == entry.mod_revision:
+            await first_of(
+                until_gone(client, kv.key, kv.create_revision, reply.revision),
+                self._report_next_outcome(parent, entry),
+            )
+        unchanged = ops.modified(entry.key, "==", entry.mod_revision)
+        await commit_txns(self._tenure, [PendingTxn((unchanged,), (ops.delete(entry.key),))])
+
+    async def _report_next_outcome(self, parent: JobId, entry: KeyValue) -> None:
+        """Notify `work` when the job in an entry has an outcome that is newer than the entry."""
+        client = self._tenure.client
+        status = await self._store.find(entry.value.decode())
+        if status is None:
+            return
+        key = self._places.queue(status.id.queue).done + status.id.item.encode()
+        while True:
+            reply = await client.get(key)
+            if any(kv.mod_revision > entry.mod_revision for kv in reply.kvs):
+                break
+            with UntilCompacted():
+                async with client.watch(key, start_revision=reply.revision + 1) as watch:
+                    await next_batch(watch)
+        self._completed[parent] = entry
+        self._has_work.set()
 
     async def _wait_for_awaited_jobs(self, kv: KeyValue) -> None:
         """Wait until all jobs in one of a function's lists have ended; then notify `work`."""

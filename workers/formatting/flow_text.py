@@ -127,6 +127,10 @@ def _iter_waits(view: FlowView) -> Iterator[WaitLine | str]:
         return
     if suspension := view.suspension:
         yield f"is suspended: {suspension.note}"
+        if suspension.needs_person:
+            yield "waits for a person, and is not tried again by itself"
+        else:
+            yield WaitLine("waits for its next attempt", suspension.due_unix_ms)
     if (undoing := view.records.get(UNDOING)) and view.found.state is not State.DEAD:
         yield f"is being undone: {headline(undoing.error) or 'cancelled'}"
     elif undoing and undoing.status is Status.DONE:

@@ -123,6 +123,26 @@ class Skip(Exception):
         super().__init__(reason or "there was nothing to do")
 
 
+def unwrap_group[E: BaseException](error: E) -> E | Retry | Snooze | Skip:
+    """Return the request in an exception group of only `Retry`, `Snooze` and `Skip`; else `error`.
+
+    Of several, the longest wait counts, and `Skip` only if no work remains.
+    """
+    requests: list[Retry | Snooze | Skip] = []
+    errors: list[BaseException] = [error]
+    for member in errors:  # no recursion: nested groups can exceed Python's stack
+        if isinstance(member, BaseExceptionGroup):
+            errors += member.exceptions
+        elif isinstance(member, Retry | Snooze | Skip):
+            requests.append(member)
+        else:
+            return error
+    return max(
+        requests,
+        key=lambda request: (not isinstance(request, Skip), getattr(request, "after_ms", 0) or 0),
+    )
+
+
 LOGGER = "job"
 REPORT_AFTER_S = 1.0
 
@@ -514,6 +534,7 @@ class Context:
 
     def is_failure(self, error: BaseException | None) -> bool:
         """Return whether an exception fails this attempt. A skip, snooze or shutdown does not."""
+        error = None if error is None else unwrap_group(error)
         is_control_flow = isinstance(error, Skip | Snooze | WorkerStopping | Cancelled | Misfit)
         return not (error is None or is_control_flow or self._running.is_called_off)
 

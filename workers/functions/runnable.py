@@ -43,6 +43,7 @@ from coord.workers.functions.context import (
     Snooze,
     job_here,
     part_of,
+    unwrap_group,
 )
 from coord.workers.functions.function import explain_forbidden_queue
 from coord.workers.functions.handle import decode_noted_result, restore_result_type
@@ -523,6 +524,13 @@ def _snooze_if_storage_unavailable() -> Iterator[None]:
         raise Snooze(after=STORAGE_AGAIN_MS / 1000) from None
 
 
+def _skip_or_raise(error: Exception) -> Skip:
+    """Return the `Skip` that a body's error stands for; else raise it, or its `unwrap_group`."""
+    if isinstance(request := unwrap_group(error), Skip):
+        return request
+    raise request
+
+
 def wrap_durable_function(
     function: Callable[..., object], declared: Declaration
 ) -> Callable[..., object]:
@@ -534,15 +542,15 @@ def wrap_durable_function(
         def body(*args: object, **kwargs: object) -> object:
             try:
                 return function(*args, **kwargs)
-            except Skip as skip:
-                skips.append(skip)
+            except (Skip, ExceptionGroup) as error:
+                skips.append(_skip_or_raise(error))
                 return None
 
         async def async_body(*args: object, **kwargs: object) -> object:
             try:
                 return await cast("Awaitable[object]", function(*args, **kwargs))
-            except Skip as skip:
-                skips.append(skip)
+            except (Skip, ExceptionGroup) as error:
+                skips.append(_skip_or_raise(error))
                 return None
 
         def raise_if_skipped(result: object) -> object:

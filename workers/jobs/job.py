@@ -358,6 +358,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     _patience_end_unix_ms: int = 0  # set by its schedule
     _stage_note: StageNote | None = None
     _spawned_in: str = ""  # a `run_jobs.run_key`
+    _declared_key: Annotated[str, Since(9)] = ""  # see `claiming.scheduled_keys`
     _resumed_revision: int = 0  # it passes earlier stops
     _unanswered_unix_ms: Annotated[int, Since(9, is_optional=True)] = 0  # see `unanswered`
     _turn: Annotated[Turn | None, Since(9, is_optional=True)] = None
@@ -463,7 +464,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
             `result_msgpack` is then NOT_INLINE.
         unconsumed_signals: the names of up to 100 signals that a durable function never read.
         skipped: the reason passed to `Skip`; "" if the job was not skipped.
-        moved_to: the job's new ID, if it was moved to another queue or priority.
+        moved_to: the job's new ID after a move, or the ID of the debounced job that replaces it.
         saved_job: internal; what `coord queue uncancel` needs besides the other fields. It is
             empty if the job was too large, and None unless the job was cancelled on request.
         cause_code: internal; read it with `cause_codes.code_of`.

@@ -71,6 +71,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     receipt/SCOPE/HASH         the idempotency key of a signal, under a lease   value: ID
     signal/ID/NAME/SEQ         a signal that no wait has taken            value: SentSignal
     awaited/ID                 the jobs that a durable function has last waited for
+    awaited/@retry/ID          the dead job whose retry wakes a suspended function   value: ID
     cancel/undo/ID             a request to cancel and undo a durable job   value: UserAction
     outbox/ROW/ID              the receipt for a row of an outbox, under a lease for its time
     outbox/ahead/HASH/TIME/ID  a row with this unique key was enqueued ahead of the relay
@@ -612,6 +613,11 @@ class Places:
     def awaited(self) -> bytes:
         """The prefix of the lists of jobs that durable functions wait for."""
         return self.space + b"awaited/"
+
+    @property
+    def awaited_retries(self) -> bytes:
+        """The prefix of the dead jobs that have suspended functions; 0.12.0 skips these keys."""
+        return self.awaited + b"@retry/"
 
     @property
     def waker(self) -> bytes:

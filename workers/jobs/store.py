@@ -147,12 +147,9 @@ class JobStore:
     async def find(self, job_id: JobId | str) -> JobStatus | None:
         """Return a job's current status; None if it does not exist, or its result has expired."""
         try:
-            status = await lookup.find(self.job_space, await resolved(self.job_space, job_id))
+            return await lookup.find_moved(self.job_space, await resolved(self.job_space, job_id))
         except UnknownJob:
             return None
-        if status is not None and status.ending is not None and status.ending.moved_to:
-            return await self.find(status.ending.moved_to)
-        return status
 
     async def wait(self, job_id: JobId | str) -> JobOutcome:
         """Wait for a job to end, without polling, and return its outcome.
@@ -165,7 +162,9 @@ class JobStore:
         """
         refuse_uncommitted(job_id, is_wait=True)
         outcome = await self._wait(await resolved(self.job_space, job_id))
-        return await self.wait(outcome.moved_to) if outcome.moved_to else outcome
+        while outcome.moved_to:
+            outcome = await self._wait(JobId.parse(outcome.moved_to))
+        return outcome
 
     async def _wait(self, job_id: JobId) -> JobOutcome:
         """Wait for one job's outcome in the cheapest way, without following a move."""

@@ -3,7 +3,6 @@
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queries.lookup import find_moved
-from coord.workers.jobs.queries.restarts import find_undone_ancestor
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.edits.retries import find_retry_objection
@@ -15,18 +14,11 @@ async def replay_unseen(
     """Retry a dead job that was selected in bulk, with stricter checks than `JobStore.replay`.
 
     A job of a stage needs `force` to override an objection of its schedule. A user who names that
-    job alone means to repair its pipeline, and only gets a warning. The child of an undone function
-    also needs `force`, because the function may be in the same selection.
+    job alone means to repair its pipeline, and only gets a warning.
     """
     if not force:
         job_status = await find_moved(store.job_space, job_id)
         dead_job = job_status.job if job_status.state is State.DEAD else None
-        if dead_job and (origin := await find_undone_ancestor(store.job_space, dead_job)):
-            raise NotReplayable(
-                f"job {job_status.id} is not retried, unless you force it or use `coord job "
-                f"retry`: it was created by job {origin}, which is undone, and gets new children "
-                "in a retry"
-            )
         if dead_job and dead_job.is_staged:
             why, _ = await find_retry_objection(store.job_space, job_status)
             if why:

@@ -35,5 +35,6 @@ async def _wake_suspended(store: JobStore, serves: Callable[[str], bool]) -> Non
         async for page in suspended_jobs(store.job_space, queue):
             if not page:
                 continue
-            for txn in await build_replay_txns(store.job_space, queue, list(page)):
+            repeated = {job for job, record in page.items() if record.retry_until_unix_ms}
+            for txn in await build_replay_txns(store.job_space, queue, list(page), repeated):
                 await send(store.client, store.places, txn.compare, txn.ops)

@@ -5,7 +5,7 @@ from fnmatch import fnmatchcase
 from itertools import pairwise
 
 from coord.workers.jobs.calls.new_job import WhenTaken
-from coord.workers.jobs.job import Attempt, JobOutcome
+from coord.workers.jobs.job import Attempt, JobId, JobOutcome
 from coord.workers.jobs.lifecycle.attempts import MAY_HAVE_BEGUN
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
@@ -188,6 +188,12 @@ def _policy(record: Record, stay: Stay) -> WhenTaken | None:
 def _is_replaced(record: Record, trace: JobTrace, stay: Stay) -> bool:
     """Tell whether a stay is the end of a job for another one with its unique key."""
     request = record.requests[trace.first.label]
+    if stay.ending and stay.ending.moved_to:  # the other job may have had its ID before
+        other = record.history.traces[JobId.parse(stay.ending.moved_to)]
+        first = other.at(stay.revision)
+        if first and first.is_open and first.revision == stay.revision:
+            is_debounced = _policy(record, first) is WhenTaken.DEBOUNCE
+            return is_debounced and _shares_key(record, request, other)
     return stay.state is State.CANCELLED and any(
         other.accepted.revision == stay.revision
         and _shares_key(record, request, other)

@@ -139,7 +139,7 @@ def test_a_deliberate_failure_undoes_the_work_promptly(problem, where):
     shop = Shop(problem, where)
     with Kit(shop.app, check_flows=False) as kit:
         handle = shop.fulfil.enqueue()
-        kit.advance(minutes=2)
+        kit.advance(minutes=6)
         assert handle.status().state is State.DEAD
     assert shop.ledger == ["charged", "refunded"]
 

@@ -36,7 +36,7 @@ def test_a_stored_suspension_is_counted_and_decided() -> None:
         for _ in range(golden["revision"]):  # the signal must get a later number
             kit.client.put("revision")
         kit.client.txn((), [ops.put(k, bytes.fromhex(v)) for k, v in golden["keys"].items()])
-        group = golden["group"] | {"choices": ("same", "new")}
+        group = golden["group"] | {"choices": ("same", "new"), "needing_person": 1}
         assert app.flows.suspended() == [SuspendedGroup(**group)]
         assert app.flows.resolve_all(golden["id"], "same") == 1
         kit.run()  # a decision is for one line, and this release has the call on another

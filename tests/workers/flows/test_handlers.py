@@ -57,6 +57,9 @@ CAUGHT = {
     "finally within": f"try:\n try: flow.step(charge)\n finally: {HANDLE}\nexcept ERRORS: pass",
     "around a loop": f"try: flow.repeat(round_, 0)\nexcept ERRORS: {HANDLE}",
     "suppress": f"with contextlib.suppress(Declined): flow.step(charge)\n{HANDLE}",
+    "Exception": f"try: flow.step(charge)\nexcept Exception: {HANDLE}",
+    "Exception in a constant": f"try: flow.step(charge)\nexcept BROAD: {HANDLE}",
+    "bare": f"try: flow.step(charge)\nexcept: {HANDLE}",
     "isinstance": (
         "try: flow.step(charge)\n"
         f"except Exception as error: isinstance(error, Declined) and {HANDLE}"
@@ -94,11 +97,11 @@ UNCAUGHT = {
     "clause within finally": f"try: charge()\nfinally:\n try: {HANDLE}\n except ERRORS: pass",
 }
 MAYBE_CAUGHT = {
-    "Exception": f"try: flow.step(charge)\nexcept Exception: {HANDLE}",
-    "Exception in a constant": f"try: flow.step(charge)\nexcept BROAD: {HANDLE}",
+    "Exception with raise": f"try: flow.step(charge)\nexcept Exception: {HANDLE}; raise",
+    "Exception for a bug": f"try: flow.step(buggy)\nexcept Exception: {HANDLE}",
     "Exception in the body": f"try: charge()\nexcept Exception: {HANDLE}",
     "except* Exception": f"try: charge()\nexcept* Exception: {HANDLE}",
-    "bare": f"try: flow.step(charge)\nexcept: {HANDLE}",
+    "bare with raise": f"try: flow.step(charge)\nexcept: {HANDLE}; raise",
     "computed": f"try: flow.step(charge)\nexcept computed(): {HANDLE}",
     "suppress": f"with contextlib.suppress(*ERRORS): flow.step(charge)\n{HANDLE}",
     "context manager": f"with ignoring(): flow.step(charge)\n{HANDLE}",
@@ -138,11 +141,11 @@ def test_a_handler_that_does_not_count_is_explained(releases: Releases, name: st
 
 
 def test_the_question_about_a_single_attempt_explains_the_handler_too(releases: Releases) -> None:
-    run(releases, MAYBE_CAUGHT["Exception"], attempts=1)
+    run(releases, CAUGHT["Exception"], attempts=1)
     assert "again`. No `except` clause names Stolen" in releases.suspension
 
 
 def test_a_suspended_job_continues_once_its_error_is_caught(releases: Releases) -> None:
-    run(releases, MAYBE_CAUGHT["Exception"])
+    run(releases, MAYBE_CAUGHT["Exception with raise"])
     run(releases, CAUGHT["ERRORS"])
     assert (releases.state, releases.effects) == (State.DONE, ["handled"])

@@ -84,11 +84,12 @@ async def apologise_and_reraise(shop, flow, handles):
 @pytest.mark.parametrize("wait", [result, result_in_time, first, results, log_and_reraise])
 def test_the_parent_continues_by_itself(shop, kit, wait):
     order = Order(shop, kit, wait)
-    assert "This job continues within a day" in order.advice
+    assert "This job continues as soon as" in order.advice
     order.is_down = False
     order.retry_children()
-    kit.advance(days=1)
+    kit.advance(seconds=1)
     assert order.handle.status().state is State.DONE
+    assert not kit.client.get("coord/awaited/", prefix=True).kvs
     assert shop.effects == ["charged", "mailed"]
 
 
@@ -133,7 +134,7 @@ def test_a_child_that_dies_again_suspends_its_parent_again(shop, kit):
     assert order.advice
     order.is_down = False
     order.retry_children()
-    kit.advance(days=1)
+    kit.advance(seconds=1)
     assert shop.effects == ["charged", "mailed"]
 
 

@@ -182,8 +182,7 @@ def test_a_newer_debounced_call_supersedes_a_retry():
     with Kit(app) as kit:
         older = sync.enqueue(1)
         kit.advance(hours=1)
-        assert older.status().state is State.CANCELLED
-        assert "superseded" in older.status().ending.cause
+        assert (older.status().state, older.status().args) == (State.DONE, {"price": 2})
     assert written == [2]
 
 

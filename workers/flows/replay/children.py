@@ -332,7 +332,9 @@ class Children:
             self._after_cancel.add(call.name)
         enqueued = zip(recorded, jobs, strict=True)
         self._shared.update(
-            job for job, new_job in enqueued if new_job.when_taken is WhenTaken.KEEP
+            job
+            for job, new_job in enqueued
+            if new_job.when_taken in (WhenTaken.KEEP, WhenTaken.DEBOUNCE)
         )
         self._families.update(dict.fromkeys(recorded, family))
         return [JobId(*job.split(":")) for job in recorded]

@@ -104,6 +104,7 @@ class Wait:
             job's rate limit counts.
         paused_limit: the limit to pause if the function is suspended.
         catches_failure: whether the function continues if one of the `jobs` is dead.
+        dead_job: a dead job; the end of its retry ends the wait.
     """
 
     due_unix_ms: int = 0
@@ -114,6 +115,7 @@ class Wait:
     held_until_unix_ms: int = 0
     paused_limit: str = ""
     catches_failure: bool = False
+    dead_job: str = ""
 
     @property
     def end_in_run_unix_ms(self) -> int:

@@ -1,6 +1,7 @@
 """Classifies the exceptions that leave a job, a durable function or a step."""
 
 import dis
+import socket
 import traceback
 from collections.abc import Iterator
 
@@ -19,6 +20,9 @@ BUGS = (
 )  # fmt: skip
 BUGS_UNLESS_RAISED = (KeyError, IndexError, ZeroDivisionError)
 """These errors are deliberate, and not bugs, if the application raises them explicitly."""
+_UNANSWERED = (ConnectionError, TimeoutError, socket.gaierror)
+_DATA_ERRORS = (KeyError, IndexError, LookupError, ValueError, StopIteration, ZeroDivisionError)
+"""Python's own errors about data, which as a cause do not suggest an outage."""
 
 
 def find_bug(error: BaseException, declared: Declaration) -> BaseException | None:
@@ -49,38 +53,72 @@ def is_lasting(error: BaseException, declared: Declaration) -> bool:
     return find_bug(error, declared) is not None or has_any(error, (Misuse,))
 
 
-def is_deliberate(error: BaseException, declared: Declaration) -> bool:
+def is_deliberate(error: BaseException, declared: Declaration, *, in_body: bool = False) -> bool:
     """Tell whether all exceptions within `error` are failures that the application intends."""
-    return find_unintended(error, declared) is None
+    return find_unintended(error, declared, in_body=in_body) is None
 
 
-def find_unintended(error: BaseException, declared: Declaration) -> BaseException | None:
-    """Return the first exception within `error` that is not deliberate, such as an outage."""
+def find_unintended(
+    error: BaseException, declared: Declaration, *, in_body: bool = False
+) -> BaseException | None:
+    """Return the first exception within `error` that is not deliberate, such as an outage.
+
+    `in_body` says that the body of a durable function has raised it, and not a step or a job.
+    """
     unintended = (
         leaf
         for leaf in leaves(error)
-        if isinstance(leaf, Exception) and not _is_intended(leaf, declared)
+        if isinstance(leaf, Exception) and not _is_intended(leaf, declared, in_body)
     )
     return next(unintended, None)
 
 
-def _is_intended(error: Exception, declared: Declaration) -> bool:
+def _is_intended(error: Exception, declared: Declaration, in_body: bool) -> bool:
+    """Decide by the outermost class, unless one of its causes may be an outage."""
     if declared.undo_for is not None:
         return isinstance(error, (Skip, Snooze, *declared.undo_for))
-    # An exception of the application that has a cause only passes that cause on.
     for link in chain(error):
         if isinstance(link, (Skip, Snooze, NoRetry, *declared.no_retry_for)) or is_wait_timeout(
             link
         ):
             return True
         if isinstance(link, StepFailed):
-            return not link._is_unintended
+            return not link._is_unintended or (link is not error and link._was_answered)
         if isinstance(link, JobFailed):
             outcome = link.ending
             return outcome.state is not State.DEAD or outcome.cause_code == cause_codes.DELIBERATE
-        if is_library_class(type(link), declared.module):
+        if isinstance(link, _UNANSWERED):
+            return False
+        # A step often wraps the error of a service. The body makes no requests, so it decides.
+        is_mere_cause = link is not error and (in_body or type(link) in _DATA_ERRORS)
+        if is_library_class(type(link), declared.module) and not is_mere_cause:
             return False
     return not _reports_lost_connection(link)
+
+
+def is_unreachable(error: BaseException) -> bool:
+    """Tell whether a failed connection has caused an error."""
+    return _is_caused_by(error, (ConnectionError, socket.gaierror))
+
+
+def was_answered(error: BaseException) -> bool:
+    """Tell whether neither a failed connection nor a timeout has caused an error."""
+    return not _is_caused_by(error, _UNANSWERED)
+
+
+def _is_caused_by(error: BaseException, kinds: tuple[type[BaseException], ...]) -> bool:
+    # Libraries mix both links, as `requests` and `httpx` do around the error of a socket.
+    errors = {id(error): error}
+    unvisited = [error]
+    while unvisited:
+        for leaf in leaves(unvisited.pop()):
+            if isinstance(leaf, kinds):
+                return True
+            for link in (leaf.__cause__, leaf.__context__):
+                if link is not None and id(link) not in errors:
+                    errors[id(link)] = link
+                    unvisited.append(link)
+    return False
 
 
 def _reports_lost_connection(error: BaseException) -> bool:

@@ -7,17 +7,20 @@ from types import CodeType, FrameType, TracebackType
 
 from attrs import evolve, frozen
 
+from coord.workers.flows.errors import StepFailed
 from coord.workers.flows.except_clauses import caught_classes, continues_after, may_catch_any
-from coord.workers.flows.source import OURS
+from coord.workers.flows.replay.failures import leaves
+from coord.workers.flows.source import OURS, is_library
+from coord.workers.jobs.errors import JobFailed
 
 
 @frozen
 class Handlers:
     """The stack frames that an error would pass through, used to find its `except` clauses.
 
-    An error counts as caught only if an `except` clause names a specific class of it. Broad
-    handlers, such as `except Exception` and context managers, do not count. An uncaught error can
-    suspend the job for a fix, so the replay needs the answer before it raises the error.
+    An error counts as caught only if an `except` clause names a specific class of it. A broad
+    clause, such as `except Exception`, counts only through `answer`, and never for a bug. An
+    uncaught error can suspend the job, so the replay must know this before it raises the error.
 
     Attributes:
         places: the frames of the error's asyncio task, innermost first. Each has the bytecode
@@ -54,6 +57,25 @@ class Handlers:
         places = (*self.places, *((frame, frame.f_lasti) for frame in self.outer_frames))
         classes = error_class.__mro__
         return self.is_gathered or any(continues_after(*place, classes) for place in places)
+
+    def answer(self, error: BaseException, module: str) -> bool:
+        """Tell whether the application continues after a step's error or a child's failure.
+
+        That takes a clause without `raise`, however broad. A library's clause, as in a decorator,
+        often raises the error again through a function, so it does not count.
+        """
+        outer = ((frame, frame.f_lasti) for frame in self.outer_frames)
+        places = [place for place in (*self.places, *outer) if not is_library(place[0], module)]
+
+        def continues(member: BaseException) -> bool:
+            step_classes = () if isinstance(member, JobFailed) else (StepFailed,)
+            classes = (*type(member).__mro__, *step_classes)
+            is_in_group = member is not error
+            return any(
+                continues_after(*place, classes, is_in_group=is_in_group) for place in places
+            )
+
+        return self.is_gathered or continues(error) or all(map(continues, leaves(error)))
 
     def may_catch_unnoticed(self, *, is_mistake: bool) -> bool:
         """Tell whether a broad handler, or code that awaits the task, might catch the error.
@@ -106,7 +128,7 @@ def mentions(codes: Iterable[CodeType], classes: Iterable[type]) -> bool:
 def explain_uncaught(kind: str) -> str:
     """Say why an error of the class `kind` counts as uncaught, and how to catch it."""
     return (
-        f"No `except` clause names {kind}; `except Exception`, computed classes, context managers"
-        f" and `asyncio.wait` do not count. To handle the error, write `except {kind}:` around the"
-        " call"
+        f"No `except` clause names {kind}. Computed classes, context managers and `asyncio.wait`"
+        " do not count, nor does `except Exception` for a bug, for a step with a single attempt, or"
+        f" with a `raise`. To handle the error, write `except {kind}:` around the call"
     )

@@ -98,6 +98,10 @@ STORAGE_AGAIN_MS = 2_000
 # these bounds, because some causes, such as an outage, end without a deployment.
 RECHECK_MS_MIN = 60_000
 RECHECK_MS_MAX = 86_400_000
+# For how long a suspended step repeats by itself. With the six hours of its retries, that is less
+# than the day for which providers remember an idempotency key.
+REPEAT_FOR_MS = 16 * 3_600_000
+LAST_REPEAT_MARGIN_MS = 3_600_000  # for which the last repeat may wait for a worker
 _RESULT_LABEL = re.compile(r"@result\.\w+")  # which differs from job to job
 _ADVICE = {"same": "to keep the record", "new": "to follow the code"}
 
@@ -358,19 +362,24 @@ class Run:
         if self.matcher.find(task_calls, call) is not None or self.gives_up:
             return
         handlers = self.find_handlers().since(trace)
-        is_collected = handlers.is_gathered and self.find_mistake(error) is None
+        is_failed_call = isinstance(error, StepFailed | JobFailed)
+        is_collected = self.find_mistake(error) is None and (
+            handlers.answer(error, self.declared.module) if is_failed_call else handlers.is_gathered
+        )
         if not (is_collected or handlers.catch(classes, also_later=False)):
             self.suspend_for_error(error, handlers=handlers)
             raise Suspended
 
-    def find_suspending_error(self, error: BaseException) -> BaseException | None:
+    def find_suspending_error(
+        self, error: BaseException, *, in_body: bool = True
+    ) -> BaseException | None:
         """Return the first exception within `error` that must suspend instead of undoing.
 
         That is a bug or, if the function has undos or `undo_for`, any error that is not deliberate.
         """
         if (bug := find_bug(error, self.declared)) is not None:
             return bug
-        unintended = find_unintended(error, self.declared)
+        unintended = find_unintended(error, self.declared, in_body=in_body)
         return unintended if unintended is not None and self.guards_undos else None
 
     @property
@@ -704,11 +713,17 @@ class Run:
     # --- halting ---
 
     def suspend_for_error(
-        self, error: BaseException, line: str = "", handlers: Handlers | None = None
+        self,
+        error: BaseException,
+        line: str = "",
+        handlers: Handlers | None = None,
+        *,
+        ends_repeats: bool = False,
     ) -> None:
         """Decide that the run ends, and that the job waits until an error no longer occurs.
 
-        `handlers` is the code that the error has not passed yet.
+        `handlers` is the code that the error has not passed yet. With `ends_repeats`, a step has
+        raised it, and must not be repeated without end.
         """
         if self.outcome.halt is not None:
             return
@@ -720,22 +735,31 @@ class Run:
         is_mistake = self.find_mistake(error) is not None
         advice = "Deploy a fix, and the job continues"
         if not is_mistake:  # such as an outage of a service
-            advice = f"It is retried periodically. To retry it now, run `coord job wake {job}`"
+            advice = f"To retry it now, run `coord job wake {job}`"
         is_reopened = is_mistake and self._reopen_failed_step(error)
+        dead_job = ""
         if (names := self.trail.records_of(error)) and not is_reopened:
             advice = f"After a fix, `coord job retry {job}` makes that call again"
             if child := _get_dead_job_id(error):  # a retry only reads its outcome again
+                dead_job = "" if self.may_have_reacted(names) else child
                 advice = f"After a fix, use `coord job retry {child}`" + (
-                    f", then `coord job retry {job}`"
-                    if self.may_have_reacted(names)
-                    else f". This job continues within a day, or now with `coord job wake {job}`"
+                    ". This job continues as soon as that has succeeded"
+                    if dead_job
+                    else f", then `coord job retry {job}`"
                 )
         if not is_mistake:
             reason = "a deliberate failure" if self.declared.undo_for is None else "in `undo_for`"
             advice += f". It is not {reason}; `coord job cancel {job}` runs the undos"
         if handlers is not None and handlers.may_catch_unnoticed(is_mistake=is_mistake):
             advice += f". {explain_uncaught(kind_of(error))}"
-        self.suspend_for_fix(line, f"{cause}{message}. {advice}", cause_of(error), cause=cause)
+        self.suspend_for_fix(
+            line,
+            f"{cause}{message}. {advice}",
+            cause_of(error),
+            cause=cause,
+            dead_job=dead_job,
+            ends_repeats=ends_repeats,
+        )
         if not is_reopened:
             self.blame(error)
         cast("BaseException", self.outcome.halt).__cause__ = error
@@ -781,6 +805,8 @@ class Run:
         *,
         diverged_order: int = 0,
         diverged_step: str = "",
+        dead_job: str = "",
+        ends_repeats: bool = False,
     ) -> None:
         """Halt the run and record a suspension, so that the job waits for a fix.
 
@@ -793,6 +819,8 @@ class Run:
             cause: the part of the note that other jobs share; by default, its first sentence.
             arguments: the changed arguments of the call, for the person who decides.
             diverged_order, diverged_step: see Record.
+            dead_job: see Wait.
+            ends_repeats: whether a step needs a person or a reload after REPEAT_FOR_MS.
         """
         if self.outcome.halt is not None:
             return
@@ -804,20 +832,45 @@ class Run:
         previous = None if self.journal.has_progressed else self._last_suspension
         since_unix_ms = previous.started_unix_ms if previous else now_unix_ms
         after_ms = min(max((now_unix_ms - since_unix_ms) * 4, RECHECK_MS_MIN), RECHECK_MS_MAX)
+        due_unix_ms = now_unix_ms + after_ms
+        repeat_until_unix_ms = since_unix_ms + REPEAT_FOR_MS if ends_repeats else 0
+        if ends_repeats:
+            last_unix_ms = repeat_until_unix_ms - LAST_REPEAT_MARGIN_MS
+            due_unix_ms = min(due_unix_ms, last_unix_ms) if now_unix_ms < last_unix_ms else 0
         record = Record(
             Kind.SUSPENSION, Status.WAITING, 0, since_unix_ms, 0, line,
-            value=encode_value(resolution), due_unix_ms=now_unix_ms + after_ms,
+            value=encode_value(resolution), due_unix_ms=due_unix_ms,
             error=self.values.seal_text(trace), note=note, hint=" ".join(choices).encode(),
             function=self.link.job.name, cause=cause or note.partition(". ")[0],
             arguments=self.values.summarize(arguments or {}), diverged_order=diverged_order,
-            diverged_step=diverged_step,
+            diverged_step=diverged_step, retry_until_unix_ms=repeat_until_unix_ms,
+            action_count=len(self.journal.acts),
         )  # fmt: skip
-        self.journal.keep(SUSPENDED, record)
         self.log.error("suspended: %s", f"{note}\n{trace}".strip())
-        self.outcome.note_fault(note)
-        self.suspend([Wait(record.due_unix_ms)])
         is_new = previous is None or previous.cause != record.cause
-        self.outcome.suspend(Suspension(record.cause, after=after_ms / 1000, is_new=is_new))
+        self._halt_suspended(record, is_new=is_new, dead_job=dead_job)
+
+    def _halt_suspended(self, record: Record, *, is_new: bool, dead_job: str = "") -> None:
+        """Store a suspension, and halt the run until that is due."""
+        self.journal.keep(SUSPENDED, record)
+        self.outcome.note_fault(record.note)
+        self.suspend([Wait(record.due_unix_ms, dead_job=dead_job)])
+        after_ms = record.due_unix_ms - self.now_unix_ms() if record.due_unix_ms else TIME_MS_MAX
+        self.outcome.suspend(Suspension(record.cause, after=max(after_ms, 0) / 1000, is_new=is_new))
+
+    def stay_suspended_unless_repeatable(self, call: Call) -> Effects[None]:
+        """Before a suspended step is repeated, halt if only a person or a reload may do that now.
+
+        Any replay can get here, as after the restart of a worker, or after a long time without one.
+        """
+        suspension = self.journal.records.get(SUSPENDED) or self._last_suspension
+        if suspension is None or not suspension.retry_until_unix_ms:
+            return
+        is_in_time = suspension.due_unix_ms and self.now_unix_ms() < suspension.retry_until_unix_ms
+        if not is_in_time and len(self.journal.acts) == suspension.action_count:
+            yield from self.begin(call, is_lazy=True)  # a cancellation ends the step here
+            self._halt_suspended(replace(suspension, due_unix_ms=0), is_new=False)
+            raise Suspended
 
     def clear_suspension(self) -> None:
         """Forget that an earlier run has waited for a fix."""
@@ -848,6 +901,7 @@ class Run:
             due_unix_ms,
             tuple(sorted({*wait.signals for wait in waits})),
             tuple(*wait.jobs for wait in waits),
+            dead_job=next((wait.dead_job for wait in waits if wait.dead_job), ""),
             knows_cancel=self.cancellation.reason is not None,
             failed_step=next((wait.failed_step for wait in waits if wait.failed_step), None),
             catches_failure=all(wait.catches_failure for wait in waits if wait.jobs),

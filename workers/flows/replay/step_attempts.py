@@ -1,8 +1,10 @@
 """The attempts of a step, which are counted like those of a job.
 
-An attempt ends with a result, an error, a crash, or the loss of its worker. After the last one:
+An attempt ends with a result, an error, a crash, or the loss of its worker. By default, a step is
+retried for five minutes if the function has an answer to its error, and otherwise for six hours.
+After the last attempt:
 
-    an error that must undo nothing    suspends the function, and each replay makes one more attempt
+    an error that must undo nothing    suspends the function; a replay may make one more attempt
     any other error, or a crash        fails the step
     a lost worker                      suspends the function until a person decides
 
@@ -55,7 +57,10 @@ from coord.workers.flows.replay.failures import (
     has_any,
     is_deliberate,
     is_lasting,
+    is_unreachable,
+    leaves,
     origin_of,
+    was_answered,
 )
 from coord.workers.flows.replay.handlers import (
     Handlers,
@@ -67,12 +72,14 @@ from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import callers, calling_frame, is_library
 from coord.workers.flows.steps import Step
 from coord.workers.flows.values import can_be_kept
-from coord.workers.functions.context import NoRetry, Retry, Snooze
+from coord.workers.functions.context import NoRetry, Retry, Skip, Snooze, unwrap_group
+from coord.workers.jobs.calls.checks import ATTEMPTS_DEFAULT
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import Attempt, Job, wait_ms
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.values.classes import SCALARS
 
+BRIEF_PATIENCE_MS = 300_000  # for a step whose error the function has an answer to
 LARGE_VALUE_BYTES = 1000 * 1024  # a record with such a value has no room for details
 RATE_HOLD_MS = 2_000  # how long a retry under a rate waits for the other steps of its run to end
 
@@ -112,6 +119,8 @@ class StepAttempts:
             is_exhausted = record.attempts >= self._get_attempt_limit(step, record)
             if is_exhausted and (self._is_at_most_once(step) or record.error_kind == LOST_KIND):
                 record = yield from self._require_decision(call, record)
+            elif is_exhausted:
+                yield from run.stay_suspended_unless_repeatable(call)
             records_start = self._must_record_start(call, step, record)
             yield from run.begin(call, is_lazy=records_start or step.options.lazy)
             if record.due_unix_ms and (needs_token or not run.is_due(record)):
@@ -298,7 +307,8 @@ class StepAttempts:
             if invoke.log.work is not None:
                 self._cancelled[call.name] = (call, invoke)
             raise
-        except Exception as error:  # noqa: BLE001 - any error of a step is recorded
+        except Exception as raised:  # noqa: BLE001 - any error of a step is recorded
+            error = unwrap_group(raised)
             if isinstance(error, TypeError) and not step.fits_signature:
                 # The bug is in the body, because the step has not run.
                 run.suspend_for_error(error, call.line)
@@ -426,10 +436,17 @@ class StepAttempts:
         # That was the last attempt. Fail the step, unless the error must suspend the function and
         # the body does not catch it.
         mistake = run.find_mistake(error)
-        suspending_error = run.find_suspending_error(error) if mistake is None else mistake
+        suspending_error = (
+            run.find_suspending_error(error, in_body=False) if mistake is None else mistake
+        )
         handlers = run.find_handlers()
-        if suspending_error is None or self._is_caught(
-            call, suspending_error, handlers, is_mistake=mistake is not None
+        # The error of a single attempt leaves it in doubt, which a broad clause must not hide.
+        may_be_answered = mistake is None and not self._is_at_most_once(step)
+        is_answered = may_be_answered and handlers.answer(error, run.declared.module)
+        if (
+            suspending_error is None
+            or is_answered
+            or self._is_caught(call, suspending_error, handlers, is_mistake=mistake is not None)
         ):
             failed_record = record if mistake is None else replace(record, is_mistake=True)
             return self._store_failure(call, failed_record)
@@ -437,9 +454,11 @@ class StepAttempts:
             call, replace(record, status=Status.WAITING, types=b"", is_unintended=False)
         )
         if not self._is_at_most_once(step):  # such a step asks a person instead
-            run.suspend_for_error(
-                suspending_error, origin_of(suspending_error, run.declared, call.line), handlers
-            )
+            # A bug needs a fix anyway, and a step that could not connect has had no effect, unless
+            # it made another request before. Steps with such effects read their key.
+            repeats_daily = mistake is not None or (is_unreachable(error) and not call.may_read_key)
+            line = origin_of(suspending_error, run.declared, call.line)
+            run.suspend_for_error(suspending_error, line, handlers, ends_repeats=not repeats_daily)
             raise Suspended
         return record
 
@@ -462,21 +481,40 @@ class StepAttempts:
         # A clause elsewhere in a calling task must not let `except Exception` swallow a bug.
         return mentions(codes, classes) or handlers.catch(classes, also_later=not is_mistake)
 
-    def _is_expected(self, call: Call, error: Exception) -> bool:
-        """Tell whether a failure is deliberate, and the function would catch it or run its undos.
+    def _get_patience_ms(self, call: Call, error: Exception) -> int:
+        """Return for how long a step gets default retries, given its latest error.
 
-        Otherwise, giving up early gains nothing, so the step is retried for as long as a job.
+        If the function has an answer to the error, waiting for hours would delay that answer.
         """
         run = self._run
-        if call.kind is Kind.UNDO or not is_deliberate(error, run.declared):
-            return False
-        return run.guards_undos or self._is_caught(
-            call, error, run.find_handlers(), is_mistake=False
+        declared = run.declared
+        if is_lasting(error, declared):
+            return 0
+        if call.kind is Kind.UNDO:
+            return retry_time.PATIENCE_MS
+        is_intended = is_deliberate(error, declared)
+        if is_intended and declared.undo_for is not None:
+            return 0
+        handlers = run.find_handlers()
+        is_own_verdict = is_intended and all(leaf.__cause__ is None for leaf in leaves(error))
+        has_answer = handlers.answer(error, declared.module) or (
+            is_own_verdict
+            and (run.guards_undos or self._is_caught(call, error, handlers, is_mistake=False))
         )
+        return BRIEF_PATIENCE_MS if has_answer else retry_time.PATIENCE_MS
+
+    def _shorten_retries(self, record: Record, error: Exception, patience_ms: int) -> Record:
+        """Return a record whose last attempt is due when a step has failed for `patience_ms`."""
+        end_unix_ms = record.failing_since_unix_ms + patience_ms
+        if record.attempts + 1 < ATTEMPTS_DEFAULT or record.due_unix_ms < end_unix_ms:
+            return record
+        if not isinstance(error, Retry):  # whose wait is obeyed
+            record = replace(record, due_unix_ms=max(end_unix_ms, record.ended_unix_ms))
+        return replace(record, attempts_max=record.attempts + 1)
 
     def _is_hopeless(self, step: Step, error: Exception) -> bool:
-        """Return whether an error is NoRetry, or in the step's or the job's `no_retry_for`."""
-        return has_any(
+        """Return whether an error is NoRetry, Skip, or in the step's or job's `no_retry_for`."""
+        return isinstance(error, Skip) or has_any(
             error, (NoRetry, *step.options.no_retry_for, *self._run.declared.no_retry_for)
         )
 
@@ -491,6 +529,8 @@ class StepAttempts:
         # Another job may have caused the crash, which alone must not start the undos of this one.
         is_spared = has_crashed and record.code == note_codes.SHARED_CRASH
         attempt_limit = self._get_attempt_limit(step, record) + is_spared
+        if attempts == 1 or not record.failing_since_unix_ms:
+            record = replace(record, failing_since_unix_ms=now_unix_ms)
         record = replace(
             record, status=Status.WAITING, ended_unix_ms=now_unix_ms, attempts=attempts,
             error=run.values.seal_text(trace_of(error), error), error_kind=_get_error_kind(error),
@@ -500,7 +540,7 @@ class StepAttempts:
             is_intended = self._is_hopeless(step, error) or is_deliberate(error, run.declared)
             return replace(
                 record, status=Status.FAILED, due_unix_ms=0, types=types,
-                is_unintended=not is_intended,
+                is_unintended=not is_intended, was_answered=was_answered(error),
             )  # fmt: skip
         after_ms = error.after_ms if isinstance(error, Retry) else None
         if after_ms is None:
@@ -509,11 +549,13 @@ class StepAttempts:
         elif not step.options.attempts_max:
             after_ms = max(after_ms, retry_time.wait_ms_min(self._job, attempts))
         record = replace(record, due_unix_ms=now_unix_ms + after_ms)
-        if self._job.backoff.patient and (
-            is_lasting(error, run.declared) or self._is_expected(call, error)
-        ):
+        if not self._job.backoff.patient:
+            return self._adjust_attempt_limit(step, record, has_crashed=has_crashed)
+        if not (patience_ms := self._get_patience_ms(call, error)):
             return record  # waiting does not help, so it gets no further attempts
-        return self._adjust_attempt_limit(step, record, has_crashed=has_crashed)
+        record = self._adjust_attempt_limit(step, record, has_crashed=has_crashed)
+        is_shortened = record.attempts_max and patience_ms < retry_time.PATIENCE_MS
+        return self._shorten_retries(record, error, patience_ms) if is_shortened else record
 
     def _store_failure(self, call: Call, record: Record) -> Record:
         """Add a failed attempt's record to the journal, and queue it for the worker's log."""

@@ -29,6 +29,7 @@ from coord.workers.flows.records import (
 from coord.workers.flows.replay import older_records
 from coord.workers.flows.replay.calls import Call, TaskCalls
 from coord.workers.flows.replay.effects import Effects
+from coord.workers.flows.replay.failures import leaves
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.replay.step_attempts import StepAttempts
 from coord.workers.flows.source import short_hash
@@ -143,10 +144,13 @@ class StepCalls:
         error = StepFailed(message, name, record.error_kind, record.attempts)
         error._is_mistake = record.has_mistake
         error._is_unintended = record.is_unintended
+        error._was_answered = record.was_answered
         if line != trace:
             error.add_note(trace)
         if record.types:
             error = run.read(call, record, partial(run.values.decode_error, record.types, error))
+        for member in leaves(error):  # `except*` raises them in new groups
+            run.trail.recorded(member, call.name)
         raise run.trail.recorded(error, call.name)
 
 

@@ -16,6 +16,7 @@ from coord.protocol.requests import Compare, CompareResult, CompareTarget, Put, 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.names import FLOW_GROUPS, check_name
+from coord.workers.jobs.fields.owners import ANYONE, with_owners
 from coord.workers.jobs.job import (
     FLOW,
     FLOW_FORMAT,
@@ -49,6 +50,7 @@ DEAD_OUTCOME = encode_outcome(JobOutcome(State.DEAD, "")).partition(b",")[0]  # 
 # The journal has a value that a worker below format level 9 would restore differently.
 VALUE_JOURNAL_FORMAT = 6
 NEWEST_JOURNAL_FORMAT = VALUE_JOURNAL_FORMAT
+KEPT_KEY = with_owners(b"", [ANYONE])  # the entry of a unique key that a scheduled function keeps
 ORIGINS_MAX = 8
 REDO_BYTES_MAX = 256 * 1024
 AWAITED_BYTES_MAX = 512 * 1024
@@ -319,7 +321,8 @@ class FlowKeys:
         # A group can replay a job that has not succeeded, which then must find no journal.
         is_kept = job.result_ttl_ms and (is_done or job.has_parent or not job.group)
         # Its unread signals must stay until they are resent; see `operations.signals`.
-        is_forwarding = is_done and job.unique and outcome.unconsumed_signals
+        signal_key = job._declared_key or job.unique
+        is_forwarding = is_done and signal_key and outcome.unconsumed_signals
         operations: list[TxnOp]
         if is_dead:  # its next run then knows that it was replayed
             operations = [ops.put(self.prefix + DEAD.encode()), ops.delete(self.awaited)]
@@ -337,12 +340,18 @@ class FlowKeys:
         if is_dead or is_kept or is_forwarding:
             operations.append(ops.delete(self.suspended))
         if is_forwarding:
-            operations.append(ops.put(self.places.forwards_of(job.unique) + self.id.encode()))
-        if job.unique and (is_dead or is_kept):
-            operations.append(self._build_record_holder_op(job.unique, 0 if is_dead else lease))
-        elif job.unique:
-            operations.append(ops.delete(self.holder(job.unique)))
+            operations.append(ops.put(self.places.forwards_of(signal_key) + self.id.encode()))
+        for unique in filter(None, (job.unique, job._declared_key)):
+            if is_dead or is_kept:
+                operations.append(self._build_record_holder_op(unique, 0 if is_dead else lease))
+            else:
+                operations.append(ops.delete(self.holder(unique)))
         return operations
+
+    def build_keep_key_op(self, unique: str) -> TxnOp:
+        """Build the operation that lets a borrowed unique key survive the claim of the job."""
+        entry = self.places.unique(unique) + self.id.encode()
+        return ops.txn([ops.leased(entry, "!=", 0)], [ops.put(entry, KEPT_KEY)])
 
     def _build_record_holder_op(self, unique: str, lease: int) -> TxnOp:
         """Build the operation that indexes the job as a former holder of its unique key."""

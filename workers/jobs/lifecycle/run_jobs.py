@@ -191,13 +191,18 @@ def build_retrying_op(places: Places, encoded_id: bytes, job: Job) -> TxnOp:
     return ops.txn([ops.exists(open_key(places, job, encoded_id))], [put])
 
 
+def build_withdraw_ops(places: Places, encoded_id: bytes, job: Job) -> list[TxnOp]:
+    """Build the operations that delete the entries of an unfinished job."""
+    keys = SpawnedKeys(places)
+    kinds: tuple[EntryKind, ...] = ("open", "retrying")
+    return [ops.delete(keys.entries(job._spawned_in, kind) + encoded_id) for kind in kinds]
+
+
 def build_end_op(places: Places, encoded_id: bytes, job: Job, outcome: JobOutcome) -> TxnOp:
     """Build the operation that replaces the entries of a job that ends."""
     keys = SpawnedKeys(places)
     run = job._spawned_in
-    steps: list[TxnOp] = [
-        ops.delete(keys.entries(run, kind) + encoded_id) for kind in ("open", "retrying")
-    ]
+    steps = build_withdraw_ops(places, encoded_id, job)
     if outcome.state is not State.DONE:
         kind, value = _describe_failure(job, outcome)
         steps.append(ops.put(keys.entries(run, kind) + encoded_id, value))

@@ -604,7 +604,8 @@ def purge_dead(places: Places, job_id: JobId, kv: KeyValue, job: Job | None) -> 
         if job.is_durable:
             keys = FlowKeys(places, job_id)
             operations += keys.build_delete_ops()
-            operations += [ops.delete(keys.holder(job.unique))] if job.unique else []
+            held_keys = filter(None, (job.unique, job._declared_key))
+            operations += [ops.delete(keys.holder(unique)) for unique in held_keys]
         operations += build_unindex_error_ops(places, job_id, job, State.DEAD)
         operations += [] if job.skip_if_dead else order.build_leave_line_ops(places, job_id, job)
     return PendingTxn((ops.modified(kv.key, "==", kv.mod_revision),), tuple(operations))
@@ -728,6 +729,8 @@ def end_steps(  # noqa: C901 - one test for each index
     if job.is_durable:
         operations += FlowKeys(places, job_id).ending(job, ending, lease)
         operations += order.build_release_debounce_ops(places, job_id, job)
+        if job._declared_key:
+            operations.append(ops.delete(places.unique(job._declared_key) + encoded_id))
         if not is_interrupted(job, ending):
             job = mark_restarted(job)  # as its group may keep it
     if job.unique and not job.unique_until_unix_ms:

@@ -6,7 +6,10 @@ this one. A durable function gives up its limits while it waits, so it also ente
 `order`.
 
 - A call replaces the waiting job if they differ in function, queue, priority, group, limits or
-  argument names. If that job has another policy, the call acts like `replace`.
+  argument names. The new job has the same number, so the old ID still leads to it; see `moves`. If
+  the waiting job has another policy, the call acts like `replace`.
+- A job that serves a durable function and any other caller is no function's child. The entry of its
+  key lists its owners, and it is cancelled with the last of them; see `ownership`.
 - Calls from different stages of pipelines, or from inside and outside a pipeline, get separate
   jobs.
 
@@ -17,7 +20,7 @@ The effect of a new call, by the state of the existing job:
 - ready, or parked (for example, waiting for a limit): the same, but the job keeps its position in
   the queue.
 - running: a second job is enqueued, and later calls are merged into it. It does not start while the
-  first job is running. If the first job fails, it is cancelled instead of being retried.
+  first job is running. If the first job fails, it is not retried, and its ID leads to the second.
 """
 
 from collections.abc import Sequence
@@ -31,26 +34,28 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.admission.limit_units import units_of
-from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.limit_names import rule_names
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS
-from coord.workers.jobs.fields.owners import new_entry, with_owners
-from coord.workers.jobs.job import Job, JobId, encode_job
+from coord.workers.jobs.fields.owners import new_entry, owner_of, with_owners
+from coord.workers.jobs.job import DAY_MS, Job, JobId, encode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle import attempts, partition_records, run_jobs
 from coord.workers.jobs.lifecycle.error_kinds import build_unindex_error_ops
 from coord.workers.jobs.lifecycle.transitions import (
+    EMPTY_TXN,
     DueKind,
     PendingTxn,
     due_delete,
     due_put,
+    forget_left,
     into_line,
     limits_of,
     queue_limit,
     still_unlimited,
 )
+from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 
@@ -86,6 +91,22 @@ def with_debounce(job: Job, wait_max_ms: int, waiting: Job | None = None) -> Job
         result_ttl_ms=max(job.result_ttl_ms, (waiting or job).result_ttl_ms),
         limits=job.limits if is_debounced(job) else (*job.limits, DEBOUNCE_LIMITS + job.unique),
     )
+
+
+def without_parent(job: Job) -> Job:
+    """Return a job that several callers share. No parent keeps its outcome, so it does itself."""
+    if not job.has_parent:
+        return job
+    result_ttl_ms = max(job.result_ttl_ms, DAY_MS)
+    return msgspec.structs.replace(job, group="", origins=(), result_ttl_ms=result_ttl_ms)
+
+
+def for_owners(job: Job, waiting: Job, owners: Sequence[str]) -> Job:
+    """Return the job of a call that is merged into `waiting`, which then has these owners."""
+    if waiting.has_parent and waiting.group != job.group:
+        result_ttl_ms = max(job.result_ttl_ms, without_parent(waiting).result_ttl_ms)
+        job = msgspec.structs.replace(job, result_ttl_ms=result_ttl_ms)
+    return job if list(owners) == [owner_of(job.group)] else without_parent(job)
 
 
 def can_stand_for(job: Job, other: Job) -> bool:
@@ -202,20 +223,57 @@ def join(
     return PendingTxn(tuple(compare), tuple(operations))
 
 
-def build_supersede_ops(places: Places, job_id: JobId, job: Job) -> list[TxnOp]:
-    """Build the operations that keep the retry of a debounced job from following a newer call.
+def build_withdraw_txn(places: Places, waiting: JobStatus) -> PendingTxn:
+    """Build the transaction that removes a waiting job, without an outcome, for its replacement."""
+    job = waiting.job
+    assert job is not None
+    job_id = waiting.id
+    encoded_id = job_id.encode()
+    keys = [waiting.kv.key, _unique_entry_key(places, job_id, job)]
+    for limit in job.limits:
+        keys += (places.waiting(limit) + encoded_id, places.admitted(limit) + encoded_id)
+    if job.group:
+        keys.append(places.group_open(job.group) + encoded_id)
+    operations: list[TxnOp] = [
+        *map(ops.delete, keys),
+        *forget_left(places, job_id, waiting.kv, job),
+    ]
+    if waiting.state is State.LATER:
+        operations.append(due_delete(places, job.due_unix_ms, job_id, DueKind.RUN))
+        operations += build_unindex_error_ops(places, job_id, job, State.LATER)
+    if job.expires_unix_ms:
+        operations.append(due_delete(places, job.expires_unix_ms, job_id, DueKind.EXPIRE))
+    if job.partition:
+        operations.append(partition_records.delete_record(places, job_id, job))
+    if job._spawned_in:
+        operations += run_jobs.build_withdraw_ops(places, encoded_id, job)
+    unchanged = ops.modified(waiting.kv.key, "==", waiting.kv.mod_revision)
+    return PendingTxn((unchanged, ops.missing(places.cancel(job_id))), tuple(operations))
 
-    If a newer call has the key, the retry is cancelled. Otherwise the job keeps or regains the key,
-    so that later calls join it. A stage or a parent needs the outcome of its own job, and no newer
-    call overtakes a durable function.
+
+def can_be_superseded(job: Job) -> bool:
+    """Tell whether a newer call with a job's debounce key replaces the job's retry.
+
+    A stage or a parent needs the outcome of its own job, and no call overtakes a durable function.
     """
-    if not is_debounced(job) or job.is_staged or job.has_parent or job.is_durable:
-        return []
+    return is_debounced(job) and not (job.is_staged or job.has_parent or job.is_durable)
+
+
+def build_keep_key_txn(places: Places, job_id: JobId, job: Job) -> PendingTxn:
+    """Build the part of a retry with which a debounced job keeps or regains its key.
+
+    It fails if a newer call has the key, because the retry would then follow that call's run.
+    """
+    if not can_be_superseded(job):
+        return EMPTY_TXN
+    prefix = places.unique(job.unique)
     own_key = _unique_entry_key(places, job_id, job)
+    other_keys = ((prefix, own_key), (ops.key_after(own_key), ops.prefix_end(prefix)))
+    has_no_other_holder = (
+        msgspec.structs.replace(ops.missing(start), range_end=end) for start, end in other_keys
+    )
     take_key = ops.put(own_key, new_entry(digest_in(job.key_filling), job.group))
-    request = cause_codes.encode_cancel_request(SUPERSEDED, cause_codes.OTHER)
-    cancel = ops.txn([ops.missing(own_key)], [ops.put(places.cancel(job_id), request)])
-    return [ops.txn([ops.missing(places.unique(job.unique), prefix=True)], [take_key], [cancel])]
+    return PendingTxn(tuple(has_no_other_holder), (ops.txn([ops.missing(own_key)], [take_key]),))
 
 
 def release_key(places: Places, job_id: JobId, job: Job) -> PendingTxn:

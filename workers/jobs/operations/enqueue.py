@@ -4,7 +4,7 @@ An enqueue transaction fails if a unique key is taken, or if the queue has gaine
 Its failure branch reads both, so that the next attempt can take the cause into account.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
 from attrs import evolve
@@ -14,6 +14,7 @@ from coord.client import ops
 from coord.errors import CoordError, ErrorCode, NotDone, Refused, error_from
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import (
+    DeleteRange,
     Put,
     PutReply,
     Range,
@@ -31,8 +32,13 @@ from coord.workers.jobs.calls.order import check_order
 from coord.workers.jobs.errors import BeingCancelled, DuplicateJob
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.fields.owners import inherit_owners, owners_in
-from coord.workers.jobs.job import JobId, rank
+from coord.workers.jobs.fields.owners import (
+    inherit_owners,
+    owners_in,
+    with_joined_owner,
+    with_owners,
+)
+from coord.workers.jobs.job import Job, JobId, decode_job, rank
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.keys import Places, QueueKeys
 from coord.workers.jobs.lifecycle.transitions import DueKind, PendingTxn, due_delete, queue_limit
@@ -40,14 +46,17 @@ from coord.workers.jobs.lifecycle.transitions import enqueue as enqueue_step
 from coord.workers.jobs.operations.cancellation import WAITING, cancelled
 from coord.workers.jobs.operations.collisions import collision, join_holders, read_holders
 from coord.workers.jobs.operations.debounce import (
+    build_withdraw_txn,
     can_join,
     can_stand_for,
+    for_owners,
     is_debounced,
     join,
     may_cost_more,
     with_debounce,
 )
-from coord.workers.jobs.operations.ownership import last_call
+from coord.workers.jobs.operations.moves import build_redirect_ops
+from coord.workers.jobs.operations.ownership import add_owner, last_call, release_from_owners
 from coord.workers.jobs.queries.lookup import find, range_replies
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import send
@@ -207,19 +216,33 @@ def _apply_origin(places: Places, new_job: NewJob, txn: PendingTxn) -> PendingTx
     if (origin := new_job.origin) is None:
         return txn
     unique_prefix = places.unique(new_job.job.unique)
-    number = origin.id.item[1:].encode()
-    operations = list(txn.ops)
-    for index, op in enumerate(operations):
-        if type(op) is Put:
-            key = op.key + number if op.sequence or op.same_sequence else op.key
-            value = op.value
-            if key.startswith(unique_prefix):
-                digest = b" " + value if value else b""
-                value = b"%d" % origin.revision + digest
-            operations[index] = ops.put(key, value)
+    operations = [
+        ops.put(
+            op.key, b"%d %b" % (origin.revision, op.value) if op.value else b"%d" % origin.revision
+        )
+        if type(op) is Put and op.key.startswith(unique_prefix)
+        else op
+        for op in _with_number(txn.ops, origin.id)
+    ]
+    return PendingTxn((*txn.compare, *origin.compare), _with_deletions(operations, origin.ops))
+
+
+def _with_number(operations: Iterable[TxnOp], job_id: JobId) -> list[TxnOp]:
+    """Return operations whose sequenced puts use the number of an existing ID instead."""
+    number = job_id.item[1:].encode()
+    return [
+        ops.put(op.key + number, op.value, lease=op.lease)
+        if type(op) is Put and (op.sequence or op.same_sequence)
+        else op
+        for op in operations
+    ]
+
+
+def _with_deletions(operations: Sequence[TxnOp], deletions: Iterable[TxnOp]) -> tuple[TxnOp, ...]:
+    """Append `deletions`, except those of the keys that `operations` write."""
     written_keys = {op.key for op in operations if type(op) is Put}
-    operations += [op for op in origin.ops if op.key not in written_keys]
-    return PendingTxn((*txn.compare, *origin.compare), tuple(operations))
+    kept = (op for op in deletions if type(op) is not DeleteRange or op.key not in written_keys)
+    return (*operations, *kept)
 
 
 def obstacles(job_space: JobSpace, new: NewJob) -> list[TxnOp]:
@@ -287,6 +310,9 @@ async def _resolve_collision(
             and not can_stand_for(holder_status.job, new_job.job)
         )
         if last_call(unique_entry) > origin.revision and not must_run_separately:
+            if is_debounce and holder_status:  # it runs for this spawn too
+                is_kept = await release_from_owners(job_space, holder_status, unique_entry)
+                return holder_id if is_kept else None
             return holder_id
         # A call that joins after this read is newer than the spawn, and must not be overwritten.
         no_call_since = ops.modified(unique_entry.key, "==", unique_entry.mod_revision)
@@ -347,7 +373,9 @@ async def _debounce(
         return await _take_key(
             job_space, new_job, unique_entry, PendingTxn((), (ops.delete(unique_entry.key),))
         )
+    owners = owners_in(with_joined_owner(unique_entry.value, new_job.job.group))
     job = with_debounce(new_job.job, new_job.wait_max_ms, holder_status.job)
+    job = for_owners(job, holder_status.job, owners)
     has_same_id = (holder_status.id.queue, holder_status.id.priority) == (
         new_job.queue,
         new_job.priority,
@@ -357,38 +385,89 @@ async def _debounce(
         holder_status.state is State.READY
         and await may_cost_more(job_space, holder_status.job, job)
     ):
-        job = replace(
-            job, limits=new_job.job.limits
-        )  # the debounce limit is added after validation
+        if not job.is_staged:
+            return await _replace_debounced(
+                job_space, replace(new_job, job=job), unique_entry, holder_status, owners
+            )
+        job = replace(job, limits=new_job.job.limits)  # its debounce limit follows the validation
         return await _replace(job_space, replace(new_job, job=job), unique_entry, holder_status)
+    now_unix_ms = job_space.timer.now_unix_ms()
+    places = job_space.places
     txn = join(
-        job_space.places,
-        holder_status.id,
-        holder_status.kv,
-        holder_status.job,
-        job,
-        job_space.timer.now_unix_ms(),
-        owners_in(unique_entry.value),
+        places, holder_status.id, holder_status.kv, holder_status.job, job, now_unix_ms, owners
     )
-    txn = _apply_origin(job_space.places, new_job, txn)
+    txn = _apply_origin(places, new_job, txn)
     if new_job.receipts:
         txn = PendingTxn(
             (*txn.compare, *new_job.guards),
             (*txn.ops, *_build_receipt_puts(new_job, holder_status.id)),
         )
-    reply = await send(
-        job_space.client, job_space.places, txn.compare, txn.ops, [ops.get(holder_status.kv.key)]
+    # Without this condition, the join could overwrite an owner that was added meanwhile.
+    same_owners = (
+        [ops.modified(unique_entry.key, "==", unique_entry.mod_revision)] if owners else []
     )
+    reads = [ops.get(holder_status.kv.key), ops.get(unique_entry.key)]
+    reply = await send(job_space.client, places, (*txn.compare, *same_owners), txn.ops, reads)
     if reply.succeeded:
         return holder_status.id
     # If another call has joined in between, this one counts as made just before it. So any number
     # of concurrent calls need one attempt each. But the rows of an outbox have an order already.
-    kv = only(reply.replies[0])
-    if new_job.receipts or kv is None or kv.create_revision != holder_status.kv.create_revision:
+    kv, entry = map(only, reply.replies)
+    if new_job.receipts or kv is None or not _covers(kv, holder_status, job):
         return None
-    is_same = (job.args, job._type_notes) == (holder_status.job.args, holder_status.job._type_notes)
-    is_covered = kv.value != holder_status.kv.value or is_same
-    return holder_status.id if is_covered else None
+    if owners and not (entry and await add_owner(job_space, new_job.job, entry, holder_status.id)):
+        return None
+    return holder_status.id
+
+
+def _covers(kv: KeyValue, holder_status: JobStatus, job: Job) -> bool:
+    """Tell whether a holder, which is now stored as `kv`, serves a call that failed to join it."""
+    current = decode_job(kv.value)
+    if current is None or kv.create_revision != holder_status.kv.create_revision:
+        return False
+    is_same = (job.args, job._type_notes) == (current.args, current._type_notes)
+    keeps_outcome = current.group == job.group and current.result_ttl_ms >= job.result_ttl_ms
+    return keeps_outcome and (is_same or kv.value != holder_status.kv.value)
+
+
+async def _replace_debounced(
+    job_space: JobSpace,
+    new_job: NewJob,
+    unique_entry: KeyValue,
+    holder_status: JobStatus,
+    owners: Sequence[str],
+) -> JobId | None:
+    """Replace a waiting debounced job with one of the same number, which its waiters follow."""
+    places = job_space.places
+    job_id = JobId(new_job.queue, rank(new_job.priority) + holder_status.id.item[1:])
+    unique_prefix = places.unique(new_job.job.unique)
+    now_unix_ms = job_space.timer.now_unix_ms()
+    job = new_job.job
+    if holder_status.state is not State.LATER:  # as in a join, a job that is due stays due
+        job = replace(job, due_unix_ms=min(job.due_unix_ms, now_unix_ms))
+    enqueue_txn = build_enqueue_txn(places, replace(new_job, job=job, origin=None), now_unix_ms)
+    key_is_free = ops.missing(unique_prefix, prefix=True)
+    operations = [
+        ops.put(op.key, with_owners(op.value, owners))
+        if owners and type(op) is Put and op.key.startswith(unique_prefix)
+        else op
+        for op in _with_number(enqueue_txn.ops, job_id)
+    ]
+    if job_id != holder_status.id:
+        operations += build_redirect_ops(job_space, holder_status, job_id)
+        # The new ID may be an earlier one of this job, and still have a redirect.
+        operations.append(ops.delete(places.queue(job_id.queue).done + job_id.item.encode()))
+    withdraw_txn = build_withdraw_txn(places, holder_status)
+    compare = (
+        *withdraw_txn.compare,
+        ops.modified(unique_entry.key, "==", unique_entry.mod_revision),
+        *(condition for condition in enqueue_txn.compare if condition != key_is_free),
+    )
+    txn = PendingTxn(compare, _with_deletions(operations, withdraw_txn.ops))
+    txn = _apply_origin(places, new_job, txn)
+    return (
+        job_id if (await send(job_space.client, places, txn.compare, txn.ops)).succeeded else None
+    )
 
 
 async def _replace(

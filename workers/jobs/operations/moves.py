@@ -76,7 +76,7 @@ async def move(
         )
         job = replace(job, first_id=job.first_id or str(job_id))
         txn = _build_move_txn(job_space.places, status, job, new_id, queue_limited=is_limited)
-        redirect_ops = _build_redirect_ops(job_space, status, new_id)
+        redirect_ops = build_redirect_ops(job_space, status, new_id)
         if await take(job_space, PendingTxn(txn.compare, (*txn.ops, *redirect_ops))):
             if job.history:
                 await _move_logs(job_space, job_id, new_id)
@@ -220,7 +220,7 @@ def _build_unique_transfer_op(places: Places, job: Job, old_id: JobId, new_id: J
     return ops.txn([ops.exists(old_key)], operations)
 
 
-def _build_redirect_ops(job_space: JobSpace, status: JobStatus, new_id: JobId) -> list[TxnOp]:
+def build_redirect_ops(job_space: JobSpace, status: JobStatus, new_id: JobId) -> list[TxnOp]:
     """Build the operations that store a redirect under the old id, and schedule its review."""
     assert status.job is not None
     job = status.job

@@ -34,7 +34,7 @@ from attrs import evolve, frozen
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.errors import Refused
+from coord.errors import ErrorCode, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
@@ -158,13 +158,19 @@ async def check_none_continues(
         The children to pass to `build_stop_children_txn`.
 
     Raises:
-        Refused: some children block the run; the message lists them.
+        Refused: some children block the run, or they are too many to cancel at its start.
     """
     # Read these first, so that a caller who joins a child after the check is detected.
     entries = await _read_unique_entries(job_space, children)
     blocking_ids = await blocking_children(job_space, children, redone)
     if not blocking_ids:
-        return await _select_replaced_children(job_space, children, entries)
+        replaced = await _select_replaced_children(job_space, children, entries)
+        if len(replaced) > STOPPED_MAX:
+            raise Refused(
+                f"an earlier run of {what} has {len(replaced)} waiting child jobs, and a new run "
+                f"can cancel only {STOPPED_MAX}. {_advise_cancelling(replaced)}"
+            )
+        return replaced
     and_more = f" and {len(blocking_ids) - NAMED_MAX} more" if blocking_ids[NAMED_MAX:] else ""
     message = (
         f"an earlier run of {what} has unfinished child jobs, which could overwrite the new "
@@ -182,6 +188,14 @@ async def check_none_continues(
             f"{redone.id if redone else _ancestors_of(keyed_children[0])[0]}`"
         )
     raise Refused(message)
+
+
+def _advise_cancelling(children: Sequence[OldChild]) -> str:
+    parent = _ancestors_of(children[0].found)[-1]
+    return (
+        f"Cancel them with their parent: `coord job cancel {parent}`, or `coord job retry --undo "
+        f"{parent}` if it is dead. Or wait for them. Then repeat this request"
+    )
 
 
 async def _select_replaced_children(
@@ -206,9 +220,12 @@ async def _select_replaced_children(
 async def build_stop_children_txn(job_space: JobSpace, children: Sequence[OldChild]) -> PendingTxn:
     """Build the part of a rerun's transaction that keeps old children from starting.
 
-    It covers the oldest `STOPPED_MAX`, which would start first, or none if the caller's role may
-    not cancel them. The others depend on `cancel_replaced`. Its operations must come before those
-    that delete a parent.
+    Its operations must come before those that delete a parent. One run has at most `STOPPED_MAX`
+    such children. If a backfill step repairs several runs, it covers the oldest, which would start
+    first, and the others depend on `cancel_replaced`.
+
+    Raises:
+        Refused: the caller's role may not cancel them.
     """
     if not children:
         return EMPTY_TXN
@@ -224,7 +241,11 @@ async def build_stop_children_txn(job_space: JobSpace, children: Sequence[OldChi
         await job_space.client.txn([never], nested_txns)  # only tests the permission
         guards = tuple(*child.unchanged for child in oldest)
         return PendingTxn(guards, tuple(nested_txns))
-    return EMPTY_TXN
+    raise Refused(
+        f"permission denied: this role may not cancel {oldest[0].found.id} and the other waiting "
+        f"child jobs of the earlier run. {_advise_cancelling(oldest)}",
+        ErrorCode.PERMISSION_DENIED,
+    )
 
 
 async def _build_stop_op(job_space: JobSpace, child: JobStatus) -> TxnOp:

@@ -7,7 +7,7 @@ both compare the entry of the key, so a caller never joins a job that its parent
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Put
+from coord.protocol.requests import Put, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.fields.owners import (
@@ -17,10 +17,11 @@ from coord.workers.jobs.fields.owners import (
     with_joined_owner,
     with_owners,
 )
-from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.job import Job, JobId, encode_job
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.lifecycle.durable import FlowKeys
-from coord.workers.jobs.operations.cancellation import try_cancel
+from coord.workers.jobs.operations.cancellation import WAITING, try_cancel
+from coord.workers.jobs.operations.debounce import without_parent
 from coord.workers.jobs.queries.lookup import find, find_moved
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
@@ -93,6 +94,21 @@ async def keep_child(job_space: JobSpace, child: JobStatus) -> bool:
         if (await job_space.client.txn([unchanged], [update])).succeeded:
             return True
     raise Contended
+
+
+async def release_from_owners(job_space: JobSpace, holder: JobStatus, entry: KeyValue) -> bool:
+    """Keep the owners of a debounced job from cancelling it; False if it has changed meanwhile."""
+    if not owners_in(entry.value):
+        return True
+    compare = [ops.modified(entry.key, "==", entry.mod_revision)]
+    operations: list[TxnOp] = [_build_owners_put(entry, with_owners(entry.value, [ANYONE]))]
+    job = holder.job
+    # A later call deletes the entry, and the job's parent would then count as its only owner.
+    if job and job.has_parent and holder.state in WAITING and not job.is_durable:
+        compare.append(ops.modified(holder.kv.key, "==", holder.kv.mod_revision))
+        operations.append(ops.put(holder.kv.key, encode_job(without_parent(job))))
+        operations.append(ops.delete(job_space.places.group_open(job.group) + holder.id.encode()))
+    return (await job_space.client.txn(compare, operations)).succeeded
 
 
 async def is_recorded_owner(job_space: JobSpace, parent: FlowKeys, child: JobId) -> bool:

@@ -21,7 +21,7 @@ from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job import DAY_MS, Job, JobId, enqueued_revision
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import DEAD, FlowKeys, is_undone, job_under
-from coord.workers.jobs.queries.lookup import range_replies
+from coord.workers.jobs.queries.lookup import find, range_replies
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 
@@ -166,14 +166,49 @@ def _enqueue_revision_of(job_id: str) -> int:
     return enqueued_revision(job_id.rpartition(":")[2].encode())
 
 
-async def find_undone_ancestor(job_space: JobSpace, job: Job) -> JobId | None:
-    """Return an ancestor that has undone its work, so that retrying it would restart it."""
+async def why_undone(job_space: JobSpace, status: JobStatus) -> str:
+    """Explain why a retry of an undone ancestor would repeat a dead job's work; else "".
+
+    A job that has died after the undoing began is not meant, such as a mail about the failure.
+    """
+    job = status.job
+    origins = job.origins if job else ()
+    ancestors = [ancestor for origin in origins if (ancestor := job_under(b"", origin.encode()))]
+    if job is None or not ancestors:
+        return ""
+    keys = [FlowKeys(job_space.places, job_id).undoing for job_id in (status.id, *ancestors)]
     with if_permitted():
-        for origin in filter(None, (job_under(b"", ancestor.encode()) for ancestor in job.origins)):
-            kvs = (await job_space.client.get(FlowKeys(job_space.places, origin).undoing)).kvs
-            if kvs and is_undone(kvs[0].value):
-                return origin
-    return None
+        own_undoing, *undoings = await read_keys(job_space.client, keys)
+        if own_undoing and not is_undone(own_undoing.value):
+            return ""  # its retry only completes its own undos
+        for ancestor, undoing in zip(ancestors, undoings, strict=True):
+            if undoing is None or undoing.create_revision < status.kv.mod_revision:
+                continue
+            ancestor_status = await find(job_space, ancestor)
+            can_restart = ancestor_status is not None and ancestor_status.job is not None
+            if can_restart and not (job.unique and await _is_awaited(job_space, status.id)):
+                return (
+                    f"its ancestor {ancestor} was undone, and gets new child jobs when it "
+                    f"restarts; use `coord job retry {ancestor}` instead"
+                )
+    return ""
+
+
+async def _is_awaited(job_space: JobSpace, job_id: JobId) -> bool:
+    """Tell whether a function that is not undone waits for a dead job, or has failed with it."""
+    places = job_space.places
+    waiters: list[JobId | None] = []
+    async for page in Pages(job_space.client, places.awaited, limit=PAGE_NOTES):
+        kvs = (kv for kv in page.kvs if job_id.encode() in kv.value)
+        waiters += (job_under(places.awaited, kv.key) for kv in kvs)
+    async for page in Pages(job_space.client, places.flows, limit=PAGE_NOTES, keys_only=True):
+        kvs = (kv for kv in page.kvs if kv.key.endswith(f"/@ending.{job_id}".encode()))
+        waiters += (job_under(places.flows, kv.key) for kv in kvs)
+    for waiter in filter(None, waiters):
+        keys = FlowKeys(places, waiter)
+        if not any(await read_keys(job_space.client, [keys.undoing, keys.history])):
+            return True
+    return False
 
 
 def _period_prefix(job_space: JobSpace, number: int) -> bytes:

@@ -13,7 +13,7 @@ from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.job import enqueued_revision
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.queries.restarts import why_replaced
+from coord.workers.jobs.queries.restarts import why_replaced, why_undone
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.run_info import run_of
 from coord.workers.schedules.checks import decode_schedule
@@ -40,13 +40,15 @@ async def find_retry_objection(
 ) -> tuple[str, list[Compare]]:
     """Return why a dead job must not be retried, or "" and the guards for its retry.
 
-    A retry is wrong if the job was replaced or has expired, if its schedule was removed, paused or
-    corrected, or if its occurrence was moved or has another run.
+    A retry is wrong if the job was replaced, undone or has expired, if its schedule was removed,
+    paused or corrected, or if its occurrence was moved or has another run.
     """
     job = job_status.job
     places = SchedulePlaces(job_space.places)
     now = job_space.timer.now_unix_ms()
     if job and (why := await why_replaced(job_space, job_status.id, job)):
+        return why, []
+    if why := await why_undone(job_space, job_status):
         return why, []
     run = None if job is None else run_of(job)
     if job is None or run is None or not run.schedule:

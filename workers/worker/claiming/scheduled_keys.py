@@ -6,6 +6,9 @@ an unfinished job has the key, the scheduled job waits, because dropping it woul
 does not wait for the `window` of a job that has ended. A job that it enqueues takes the key over;
 see `operations.collisions`.
 
+A durable function keeps the key until it ends. Its first record detaches the entry from the lease,
+and stores the key in the job as `_declared_key`. Below format level 9, it only borrows the key.
+
 A job that has to wait checks the key again later, and comes under a limit of one job per key. The
 steward then admits the scheduled jobs of that key in turn, so their delays do not add up.
 
@@ -15,6 +18,8 @@ The job of a stage takes its key in the same way; see `pipelines.building.stage_
 
 from contextlib import suppress
 from functools import partial
+
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.client.retrying import until_answered
@@ -32,6 +37,7 @@ from coord.workers.jobs.fields.headers import (
 )
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.job import Job, JobId, own_args
+from coord.workers.jobs.lifecycle.durable import KEPT_KEY
 from coord.workers.jobs.queries.business_keys import key_holder
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.role_fallback import if_permitted
@@ -62,7 +68,9 @@ def may_need_key(context: SessionContext, job: Job) -> bool:
 
 async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | None:
     """Take the key for a job that `may_need_key`; return how long it waits if the key is taken."""
-    if not (unique := held.job.headers.get(SCHEDULE_KEY) or _compute_key(context, held)):
+    job = held.job
+    unique = job._declared_key or job.headers.get(SCHEDULE_KEY) or _compute_key(context, held)
+    if not unique:
         return None
     if unique.startswith(DEBOUNCE_LIMITS):  # the jobs of such a key take turns under its limit
         has_line = line_limit_in(held.job.limits)
@@ -78,6 +86,9 @@ async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | N
             pause_ms = min(max(pause_ms, RECHECK_MS_MIN), RECHECK_MS_MAX)
             return Defer(now_unix_ms + pause_ms, _choose_limits(context, held.job, unique))
         held.note_borrowed_key(unique)
+        is_durable = not job._declared_key and context.pool.known.has_durable([job.name])
+        if is_durable and await until_answered(partial(context.job_space.levels.is_reached, 9)):
+            held.update_job(replace(held.job, _declared_key=unique))
     return None
 
 
@@ -102,7 +113,9 @@ async def _try_take(context: SessionContext, prefix: bytes, job_id: JobId) -> bo
     if len(entries) != 1 or not await _has_ended(context, key_holder(prefix, entries[0])):
         return False
     has_no_other_holder = [ops.exists(entries[0].key), ops.count(prefix, "==", 1)]
-    return (await client.txn(has_no_other_holder, put)).succeeded
+    # A program of 0.12.0 that ends a function, as by a purge, does not free the key that it kept.
+    free_stale_key = [ops.delete(entries[0].key)] if entries[0].value == KEPT_KEY else []
+    return (await client.txn(has_no_other_holder, [*put, *free_stale_key])).succeeded
 
 
 async def _has_ended(context: SessionContext, job_id: JobId) -> bool:

@@ -20,6 +20,7 @@ from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.lifecycle import attempts, lone_failures, retry_time, unanswered
+from coord.workers.jobs.operations.debounce import can_be_superseded
 from coord.workers.jobs.states import State
 from coord.workers.limits.pauses import pause_limit
 from coord.workers.worker.claiming.intake import Intake
@@ -27,6 +28,7 @@ from coord.workers.worker.committing.data_versions import VersionRecorder
 from coord.workers.worker.committing.decision_writer import DecisionWriter
 from coord.workers.worker.committing.failure_facts import read_and_judge
 from coord.workers.worker.committing.runaway_guard import RunawayGuard
+from coord.workers.worker.committing.superseded_retries import find_successor, supersede
 from coord.workers.worker.held_job import (
     WORKER_STOPPED,
     Answer,
@@ -124,7 +126,7 @@ class Outcomes:
             decision = decide_next_step(
                 held, failure, self._name, self._timer.now_unix_ms(), self._draw
             )
-        self._settle(held, decision)
+        self._settle_unless_superseded(held, decision)
 
     def _refuse_misfit(self, held: HeldJob, outcome: Failed) -> None:
         """Refuse a job whose arguments were rejected, recording which signatures reject them."""
@@ -199,7 +201,7 @@ class Outcomes:
                 held.decide(retry)
                 self._context.spawn(self._judge_and_settle(held, failure, retry))
                 return
-        self._settle(held, retry)
+        self._settle_unless_superseded(held, retry)
 
     async def _judge_and_settle(
         self, held: HeldJob, failure: lone_failures.Failure, retry: RetryLater
@@ -207,7 +209,20 @@ class Outcomes:
         judge = partial(read_and_judge, self._context.job_space, held, failure)
         job, due_unix_ms = await until_answered(judge)
         held.update_job(job)
-        self._settle(held, RetryLater(retry.attempt, due_unix_ms))
+        self._settle_unless_superseded(held, RetryLater(retry.attempt, due_unix_ms))
+
+    def _settle_unless_superseded(self, held: HeldJob, decision: Decision) -> None:
+        """Settle a decision, but end a job whose retry would follow a newer debounced call."""
+
+        async def check_and_settle(retry: RetryLater) -> None:
+            successor = await until_answered(partial(find_successor, self._context.job_space, held))
+            self._settle(held, supersede(held, retry, successor) if successor else retry)
+
+        if isinstance(decision, RetryLater) and can_be_superseded(held.job):
+            held.decide(decision)
+            self._context.spawn(check_and_settle(decision))
+        else:
+            self._settle(held, decision)
 
     def _adjust_attempts(
         self, held: HeldJob, failure: Failed, now_unix_ms: int, due_unix_ms: int

@@ -33,7 +33,7 @@ from coord.workers.jobs.lifecycle.transitions import (
     retry,
     snooze,
 )
-from coord.workers.jobs.operations.debounce import build_supersede_ops
+from coord.workers.jobs.operations.debounce import build_keep_key_txn
 from coord.workers.jobs.operations.fan_outs import build_start_ops
 from coord.workers.jobs.operations.spawns import KEYS_BYTES as SPAWN_KEYS_BYTES
 from coord.workers.jobs.operations.spawns import build_spawn_ops
@@ -205,7 +205,9 @@ def _build_txn_within_limit(
     txn = _build_decision_txn(places, worker, held, decision, lease, now_unix_ms)
     if held.borrowed_key:
         entry = places.unique(held.borrowed_key) + held.id.encode()
-        txn = Txn(txn.compare, (*txn.success, ops.delete(entry)), txn.failure)
+        is_borrowed = ops.leased(entry, "!=", 0)  # a durable function keeps it without a lease
+        free_key = ops.txn([is_borrowed], [ops.delete(entry)])
+        txn = Txn(txn.compare, (*txn.success, free_key), txn.failure)
     if (
         size_bytes(txn) > SETTLEMENT_BYTES_MAX
         and size_bytes(split_oversized(places, held, txn)[1]) > SETTLEMENT_BYTES_MAX
@@ -303,7 +305,9 @@ def _build_wait_txn(
         txn = retry(
             places, held.id, held.job, worker, held.token, decision.attempt, decision.due_unix_ms
         )
-        return PendingTxn(txn.compare, (*txn.ops, *build_supersede_ops(places, held.id, held.job)))
+        # If a call has taken the key just now, the job runs again instead, before that call's job.
+        key_txn = build_keep_key_txn(places, held.id, held.job)
+        return PendingTxn((*txn.compare, *key_txn.compare), (*txn.ops, *key_txn.ops))
     return _build_snooze_txn(places, worker, held, decision.due_unix_ms)
 
 
@@ -340,6 +344,8 @@ def _build_snooze_txn(places: Places, worker: str, held: HeldJob, due_unix_ms: i
         ]
         not_woken_conditions += [] if sleep.knows_cancel else [ops.missing(keys.undo)]
         extra_ops = [keys.build_await_op(sleep.jobs)]
+        if sleep.dead_job:  # the waker deletes this key
+            extra_ops.append(ops.put(places.awaited_retries + held.id.encode(), sleep.dead_job))
         version = 0 if held.is_regained else version  # nothing could nudge it between its claims
     # A wakeup rewrites the claim's key. Without this condition, one that arrived while the job was
     # still running would be lost.

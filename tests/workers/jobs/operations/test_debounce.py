@@ -127,8 +127,8 @@ async def test_a_call_with_other_limits_replaces_the_job_within_the_same_maximum
     async with at_work(world, DueChore, AdmissionChore):
         first = await world.call(0, 100, 120)
         await world.advance(60)
-        await world.call(1, 100, 120, limits=("api",))
-        assert (await world.store.wait(first)).state is State.CANCELLED
+        assert await world.call(1, 100, 120, limits=("api",)) == first
+        assert "api" in (await world.store.find(first)).job.limits
         await world.advance(60)
         assert await world.run() == [1]
 

@@ -1,0 +1,161 @@
+"""How long a failing step is retried, what follows, and when a suspended step is repeated."""
+
+from urllib.error import URLError
+
+import pytest
+
+from coord.workers import App, Flow, Kit
+from coord.workers.doctor.flow_findings import find_flow_findings
+from coord.workers.flows.suspensions import build_replay_txns
+from coord.workers.formatting.flow_text import waits
+
+pytestmark = pytest.mark.quick
+
+
+class Declined(Exception):
+    pass
+
+
+def caused_by(cause):
+    error = Declined()
+    error.__cause__ = cause
+    return error
+
+
+def uncaught(flow, ship, book):
+    flow.step(ship, flow)
+
+
+def falls_back(flow, ship, book):
+    try:
+        flow.step(ship, flow)
+    except Exception:  # noqa: BLE001
+        flow.step(book, "fallback")
+
+
+def reraises(flow, ship, book):
+    try:
+        flow.step(ship, flow)
+    except Exception:
+        flow.log.warning("not shipped")
+        raise
+
+
+def translates(flow, ship, book):
+    try:
+        flow.step(ship, flow)
+    except OSError as error:
+        raise Declined from error
+
+
+def single_attempt(flow, ship, book):
+    try:
+        flow.options(max_attempts=1).step(ship, flow)
+    except Exception:  # noqa: BLE001
+        flow.step(book, "fallback")
+
+
+class Order:
+    def __init__(self, body, make_error):
+        self.app = App()
+        self.ledger = []
+        self.attempts = 0
+
+        def book(line: str) -> None:
+            self.ledger.append(line)
+
+        def ship(flow: Flow) -> None:
+            assert flow.key
+            self.attempts += 1
+            raise make_error()
+
+        @self.app.job
+        def fulfil(flow: Flow) -> None:
+            flow.undo(book, "refunded")
+            body(flow, ship, book)
+
+        self.fulfil = fulfil
+        self.kit = Kit(self.app, check_flows=False, check_failures=False)
+
+
+@pytest.mark.parametrize(
+    ("body", "make_error", "minutes", "ledger"),
+    [
+        (uncaught, Declined, 5, ["refunded"]),
+        (uncaught, lambda: caused_by(KeyError("sofa")), 360, ["refunded"]),
+        (uncaught, lambda: caused_by(URLError("503")), 360, []),
+        (uncaught, lambda: caused_by(TimeoutError()), 360, []),
+        (falls_back, ConnectionError, 5, ["fallback"]),
+        (falls_back, NameError, 0, []),
+        (reraises, ConnectionError, 360, []),
+        (translates, lambda: URLError("422"), 360, ["refunded"]),
+        (translates, ConnectionError, 360, []),
+        (single_attempt, TimeoutError, 0, []),
+    ],
+)
+def test_the_answer_to_an_error_decides_how_long_a_step_is_retried(
+    body, make_error, minutes, ledger
+):
+    order = Order(body, make_error)
+    with order.kit as kit:
+        handle = order.fulfil.enqueue()
+        if minutes:
+            kit.advance(seconds=minutes * 60 - 1)
+            assert (order.ledger, order.app.flows.view(handle.id).suspension) == ([], None)
+        kit.advance(seconds=60 if minutes < 60 else 3600)
+        assert order.ledger == ledger
+        assert (handle.status().ending is None) == (not ledger)
+
+
+def replay(order, job_id, *, is_reload):
+    async def send():
+        job_space = (await order.app.store()).job_space
+        repeated = [job_id] if is_reload else []
+        for txn in await build_replay_txns(job_space, job_id.queue, [job_id], repeated):
+            await job_space.client.txn(txn.compare, txn.ops)
+
+    order.app.wait(send())
+    order.kit.run()
+
+
+def describe(order, job_id):
+    async def find():
+        return await find_flow_findings(await order.app.store())
+
+    (finding,) = order.app.wait(find())
+    return finding.detail, list(waits(order.app.flows.view(job_id)))[1]
+
+
+def test_after_the_first_day_only_a_person_or_a_reload_repeats_a_step():
+    order = Order(uncaught, lambda: URLError("503"))
+    with order.kit as kit:
+        job_id = order.fulfil.enqueue().id
+        kit.advance(hours=8)
+        assert all("next attempt" in text for text in describe(order, job_id))
+        retries = order.attempts
+        kit.advance(hours=16)
+        repeats = order.attempts
+        assert repeats > retries
+        assert all("for a person" in text for text in describe(order, job_id))
+        kit.advance(days=30)
+        replay(order, job_id, is_reload=False)  # as after the restart of a worker
+        assert order.attempts == repeats
+        replay(order, job_id, is_reload=True)
+        assert order.attempts == repeats + 1
+        order.app.jobs.wake(job_id)
+        kit.advance(days=30)
+        replay(order, job_id, is_reload=False)
+        assert (order.attempts, order.ledger) == (repeats + 2, [])
+        order.app.jobs.cancel(job_id)
+        kit.run()
+        assert (order.attempts, order.ledger) == (repeats + 2, ["refunded"])
+
+
+def test_a_bug_is_tried_daily():
+    order = Order(uncaught, NameError)
+    with order.kit as kit:
+        order.fulfil.enqueue()
+        kit.advance(days=3)
+        attempts = order.attempts
+        kit.advance(days=2)
+        assert order.attempts == attempts + 2
