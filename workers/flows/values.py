@@ -178,9 +178,11 @@ class Values:
     def encode_error(self, error: BaseException) -> bytes:
         """Return the classes of an exception, and those of its fields that can be kept.
 
-        For an exception group, the errors in it are added, with each class at least once.
+        From format level 9, the errors in an exception group are added, each class at least once.
         """
-        members = _select_members(error) if isinstance(error, ExceptionGroup) else []
+        members = []
+        if isinstance(error, ExceptionGroup) and not self._is_below_level_9:
+            members = _select_members(error)
         bytes_max = ERROR_BYTES_MAX // (1 + len(members))
         names, fields = self._split_error(error, bytes_max)
         if members:

@@ -13,7 +13,16 @@ import pytest
 from pydantic import BaseModel, Field, PrivateAttr
 
 from coord.errors import Misuse
-from coord.workers import App, BadArguments, Flow, JobFailed, Kit, PipelineBuilder, State
+from coord.workers import (
+    App,
+    BadArguments,
+    Flow,
+    JobFailed,
+    Kit,
+    PipelineBuilder,
+    State,
+    StepFailed,
+)
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
 from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.jobs.job import OBJECT_JOURNAL_FORMAT
@@ -131,7 +140,12 @@ def test_a_journal_follows_the_format_level_of_its_space():
 
     @app.job
     def order(flow: Flow, invoice: Invoice) -> None:
+        with suppress(StepFailed):
+            flow.options(max_attempts=1).step(fail_twice)
         flow.wait("never")
+
+    def fail_twice() -> None:
+        raise ExceptionGroup("both", [ConnectionError(), TimeoutError()])
 
     def format_of_new_journal():
         kit.run()
