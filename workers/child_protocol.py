@@ -1,9 +1,11 @@
 """The protocol between a worker and its child processes: the only code that both share.
 
 Messages travel over a pair of pipes. Each is a length of four bytes and that many bytes of msgpack,
-never a pickle. Both ends have the same version of this code, so the protocol has no version. A
-length above the limit means that something else wrote to the pipe. `run` is the worker's number for
-one attempt, repeated in all messages about it.
+never a pickle. A length above the limit means that something else wrote to the pipe. `run` is the
+worker's number for one attempt, repeated in all messages about it.
+
+After an upgrade on disk, a worker of the previous release starts children of this one. It ignores
+new fields at the end of a message, but kills a child that sends a new kind of message.
 """
 
 import struct
@@ -494,18 +496,15 @@ class Lingering(msgspec.Struct, frozen=True, array_like=True, tag=52):
 
 
 class ProgramMark(msgspec.Struct, frozen=True, array_like=True, tag=53):
-    """Whether the programs with this mark belong to an attempt, and must end if the child dies."""
+    """Whether the programs with this mark belong to an attempt, and must end if the child dies.
+
+    Attributes:
+        program: the ID and start time of one such program, whose title may overwrite the mark.
+    """
 
     mark: str
     is_owned: bool
-
-
-class ProgramStarted(msgspec.Struct, frozen=True, array_like=True, tag=59):
-    """The identity of a program with a mark; a process title would overwrite the mark itself."""
-
-    mark: str
-    pid: int
-    started: float
+    program: tuple[int, float] | None = None
 
 
 class Spoiled(msgspec.Struct, frozen=True, array_like=True, tag=54):
@@ -652,7 +651,7 @@ JobEvent = (
 )
 FromChild = (
     Loaded | NotLoaded | JobEvent | Outcome | Lingering | Recalled | Probed | Forked | Exited
-    | ProgramMark | ProgramStarted | Spoiled | DeclarationReport | Idle
+    | ProgramMark | Spoiled | DeclarationReport | Idle
 )  # fmt: skip
 
 _encoder = msgspec.msgpack.Encoder()

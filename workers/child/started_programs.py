@@ -12,7 +12,7 @@ from attrs import define
 
 from coord.process.process_table import Process, find_marked, kill_marked, read_process
 from coord.workers.child.kept_objects import is_kept
-from coord.workers.child_protocol import FromChild, ProgramMark, ProgramStarted, Spoiled
+from coord.workers.child_protocol import FromChild, ProgramMark, Spoiled
 
 _PRUNED_FROM = 64
 
@@ -79,7 +79,7 @@ class StartedPrograms:
     def _report(self, program: Process) -> None:
         """Tell the worker of a program, because this process is suspended before it is killed."""
         if self._mark:  # else the attempt has ended meanwhile
-            self._send(ProgramStarted(self._mark, *program.identity))
+            self._send(ProgramMark(self._mark, is_owned=True, program=program.identity))
 
     def find_handle(self, pid: int) -> subprocess.Popen[Any] | None:
         """Return the object through which the job waits for a program, if it still exists."""

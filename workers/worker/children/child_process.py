@@ -43,7 +43,6 @@ from coord.workers.child_protocol import (
     Probe,
     Probed,
     ProgramMark,
-    ProgramStarted,
     ProgressReport,
     Recalled,
     RequestStack,
@@ -555,10 +554,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         elif isinstance(message, Lingering):
             self._on_lingering(message)
         elif isinstance(message, ProgramMark):
-            self._programs.update(message.mark, is_owned=message.is_owned)
-        elif isinstance(message, ProgramStarted):
-            program = (message.pid, message.started)
-            self._programs.update(message.mark, is_owned=True, program=program)
+            self._programs.update(message.mark, is_owned=message.is_owned, program=message.program)
         elif isinstance(message, Spoiled) and message.is_requested:
             self.is_spoiled = True
         elif isinstance(message, Spoiled):
