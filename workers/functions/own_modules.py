@@ -9,6 +9,7 @@ import logging
 import os
 import sys
 import sysconfig
+import traceback
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache, partial
 from importlib.machinery import ModuleSpec
@@ -58,8 +59,8 @@ class OwnModules:
     def resolve_lazy_imports(self) -> None:
         """Import the own modules that are imported lazily, and those that they import in turn.
 
-        A module that needs a library which is not installed stays lazy, with a warning. Lazy
-        imports are a common way to make such a feature optional.
+        A module that is unavailable on this machine stays lazy, with a warning. Lazy imports are a
+        common way to make a feature optional.
 
         Raises:
             Exception: whatever else one of these imports raises.
@@ -70,10 +71,26 @@ class OwnModules:
             for (target, _), run_import in pending.items():
                 try:
                     run_import()
-                except ModuleNotFoundError as error:
-                    if not error.name or error.name in self:
+                except Exception as error:
+                    if not self._means_unavailable(error):
                         raise
                     _warn_once(f"the lazy import of {target} will fail when it is used: {error}")
+
+    def _means_unavailable(self, error: BaseException | None) -> bool:
+        """Return whether an import has failed for lack of something, and not because of a bug.
+
+        That is so if a library is missing or does not load, or if a module raises `ImportError`
+        itself. A module may also replace such an error with its own advice.
+        """
+        if error is None or isinstance(error, SyntaxError):
+            return False
+        if isinstance(error, ImportError) and error.name and error.name in self:
+            return False
+        if (module := _find_failed_module(error)) and module not in self:
+            return True
+        if isinstance(error, ImportError):
+            return not (error.name_from or str(error).startswith("attempted relative import"))
+        return self._means_unavailable(error.__context__)
 
     def _find_pending(self) -> Iterator[tuple[tuple[str, str], Callable[[], object]]]:
         """Yield the target and the variable of each lazy import, with a call that runs it."""
@@ -110,6 +127,16 @@ class OwnModules:
 @cache
 def _warn_once(message: str) -> None:
     log.warning("%s", message)
+
+
+def _find_failed_module(error: BaseException) -> str:
+    """Return the name of the innermost module whose import an error has ended; "" for none."""
+    specs = [
+        frame.f_globals.get("__spec__")
+        for frame, _ in traceback.walk_tb(error.__traceback__)
+        if frame.f_code.co_name == "<module>"
+    ]
+    return next((spec.name for spec in reversed(specs) if spec), "")
 
 
 def _is_library(package: ModuleSpec) -> bool:

@@ -1,5 +1,6 @@
 """An application behaves the same with lazy imports as without."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -80,6 +81,48 @@ def test_a_broken_lazy_import_of_an_own_module_fails_the_load(tmp_path, statemen
     files = {"shop.py": f"{BASE}lazy {statement}", "typo.py": "(", "tasks/__init__.py": ""}
     write(tmp_path, files)
     assert error in run(tmp_path, LOAD).stderr.splitlines()[-1]
+
+
+GUARDED = "try: import absent\nexcept ImportError as error: "
+UNAVAILABLE = {
+    "advice": GUARDED + "raise ImportError('install the extra') from error",
+    "own_error": GUARDED + "raise RuntimeError('install the extra') from None",
+    "platform": "raise ImportError('only for Windows')",
+    "no_driver": "import needs_driver",
+    "no_extension": "import extension",
+}
+BROKEN = {
+    "typo_in_fallback": (GUARDED + "import typo", "SyntaxError"),
+    "removed_name": ("from json import missing", "cannot import name 'missing'"),
+    "relative": ("from .. import other", "attempted relative import"),
+    "bad_call": ("import json; json.loads('')", "JSONDecodeError"),
+    "loaded_by_library": ("import loads_plugin", "NameError"),
+}
+LIBRARIES = {
+    "needs_driver.py": "raise OSError('no driver')",
+    "extension.so": "not a shared library",
+    "loads_plugin.py": "import plugin",
+}
+
+
+def test_optional_modules_that_cannot_work_on_this_machine_stop_nothing(tmp_path):
+    files = {f"{name}.py": source for name, source in UNAVAILABLE.items()}
+    files |= {"base.py": BASE, "shop.py": job("send", f"lazy import {', '.join(UNAVAILABLE)}")}
+    write(tmp_path, files | LIBRARIES | installed(*LIBRARIES))
+    loaded = run(tmp_path, LOAD)
+    assert loaded.stdout == "send\n", loaded.stderr
+    assert sorted(re.findall(r"import of (\w+) will fail", loaded.stderr)) == sorted(UNAVAILABLE)
+
+
+@pytest.mark.parametrize(("source", "error"), BROKEN.values(), ids=BROKEN)
+def test_a_bug_does_not_count_as_an_unavailable_library(tmp_path, source, error):
+    files = {"shop.py": f"{BASE}lazy import mail", "mail.py": source}
+    files |= {"typo.py": "(", "plugin.py": "undefined"}
+    write(tmp_path, files | LIBRARIES | installed(*LIBRARIES))
+    loaded = run(tmp_path, LOAD)
+    assert loaded.returncode
+    assert error in loaded.stderr
+    assert "will fail when it is used" not in loaded.stderr
 
 
 def test_an_installed_application_counts_as_own(tmp_path):
