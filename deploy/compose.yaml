@@ -78,6 +78,7 @@ services:
     environment:
       COORD_ENDPOINTS: /secrets/worker/worker.conn
       HOME: /home/coord
+      PWD: /srv/app
       STATE_DIRECTORY: /home/coord
     volumes:
       - worker-home:/home/coord

@@ -135,7 +135,7 @@ async def serve(
             declared = pool.application.declared_queues if takes_declared_queues else ()
             await worker.follow_release(sorted(filter(may_serve, declared)))
 
-        check = ReleaseCheck(lambda: pool.application.code, knows_path=bool(supervisor.folder))
+        check = ReleaseCheck(lambda: pool.application.code, supervisor.folder)
         reloader = Reloader(supervisor.folder, switch, check, follow_release)
         stop = partial(shutdown.request, Urgency.STOP)
         listening = reloader.listening(is_service=supervisor.is_present, stop=stop)

@@ -61,12 +61,12 @@ def deploy(link, name, hook, kind, more=""):
 
 def accepting_reloads(worker, link, prepare):
     pool = worker._pool
-    check = ReleaseCheck(lambda: pool.application.code, knows_path=True)
+    check = ReleaseCheck(lambda: pool.application.code, str(link))
     return Reloader(str(link), partial(pool.reload, prepare), check).listening()
 
 
 def without_code():
-    return ReleaseCheck(LoadedCode, knows_path=True)
+    return ReleaseCheck(LoadedCode, None)
 
 
 async def reload():
@@ -248,13 +248,14 @@ async def test_without_pwd_only_changed_code_counts_as_reloaded(tmp_path, monkey
     async with working(store.client, "shop:app", crew={"preload": preload}) as worker:
         assert result(await ended(store, Job("release"))) == "one"
         pool = worker._pool
-        check = ReleaseCheck(lambda: pool.application.code, knows_path=False)
+        check = ReleaseCheck(lambda: pool.application.code, None)
         reloader = Reloader(None, partial(pool.reload, AsyncMock()), check)
-        deploy(link, "two", "", "def")
         assert re.search(r"unchanged code from \S+/one,.* PWD", (await reloader.start()).cause)
         (tmp_path / "one/shop.py").write_text(SOURCE.format(name="edited", hook="", kind="def"))
         assert await reloader.start() == Result(loaded=str(tmp_path.resolve() / "one"))
         assert result(await ended(store, Job("release"))) == "edited"
+        deploy(link, "two", "", "def")
+        assert re.search(r"/one again, .*/app now leads to \S+/two", (await reloader.start()).cause)
 
 
 @pytest.mark.parametrize(
@@ -275,12 +276,33 @@ def test_unchanged_code_is_accepted_only_where_no_link_can_hide_a_release(
         (tmp_path / name).mkdir()
     monkeypatch.chdir(tmp_path / "old")
     folder = tmp_path.resolve() / imported_from
-    check = ReleaseCheck(lambda: LoadedCode(bytes(folder), b"same"), knows_path=knows_path)
+    path = os.getcwd() if knows_path else None
+    check = ReleaseCheck(lambda: LoadedCode(bytes(folder), b"same"), path)
     monkeypatch.chdir(tmp_path / now_in)
     reloaded = check.judge(is_folder_confirmed=is_confirmed)
     assert reloaded.description == f"{folder}; no imported file there has changed"
     assert problem in reloaded.problem
     assert bool(problem) == bool(reloaded.problem)
+
+
+@pytest.mark.parametrize("path", [None, "releases/old/src", "pinned/src"])
+def test_a_moved_link_is_noticed_unless_the_worker_follows_another(tmp_path, monkeypatch, path):
+    root = tmp_path.resolve()
+    for name in ("old", "new"):
+        (root / "releases" / name / "src").mkdir(parents=True)
+    for name in ("current", "pinned"):
+        (root / name).symlink_to("releases/old")
+    monkeypatch.chdir(root / "current/src")
+    check = ReleaseCheck(lambda: LoadedCode(os.getcwdb()), path and str(root / path))
+    assert not check.judge(is_folder_confirmed=True).problem
+    (root / "current").unlink()
+    assert not check.judge(is_folder_confirmed=True).problem
+    (root / "current").symlink_to("releases/new")
+    problem = check.judge(is_folder_confirmed=True).problem
+    if path == "pinned/src":
+        assert not problem
+    else:
+        assert f"the link {root}/current now leads to {root}/releases/new" in problem
 
 
 @pytest.mark.parametrize(
