@@ -18,8 +18,7 @@ print(json.dumps([
     for union in (msgspec.inspect.type_info(side.type).types for side in (from_child, to_child))
 ]))
 """
-# Sent only for a late run that has merged several days. Under an old worker, that attempt fails.
-UNKNOWN_TO_OLD_WORKERS = {"RunRead"}
+SENT_ONLY_ON_REQUEST = {"RunRead"}
 
 
 def list_messages(code):
@@ -32,6 +31,6 @@ def test_messages_between_an_old_worker_and_a_new_child_can_be_decoded(previous_
     old_from_child, old_to_child = list_messages(previous_release)
     new_from_child, new_to_child = list_messages(ROOT)
     unknown = {name for tag, (name, _) in new_from_child.items() if tag not in old_from_child}
-    assert unknown == UNKNOWN_TO_OLD_WORKERS
+    assert unknown == SENT_ONLY_ON_REQUEST
     for tag, (name, old_fields) in old_to_child.items():
         assert not any(new_to_child[tag][1][len(old_fields) :]), f"{name} has a new required field"

@@ -242,6 +242,7 @@ class JobContext:
         self.attempt = run.attempt
         self.claim_token = run.claim_token
         self.is_key_expired = run.is_key_expired
+        self._accepts_run_reads = run.accepts_run_reads
         self.tags = job.tags
         self.deadline_unix_ms = 0
         if job.hard_limit_ms or job.total_limit_ms:
@@ -307,7 +308,7 @@ class JobContext:
 
     def note_run_read(self, part: RunPart) -> None:
         """Tell the worker immediately, because a later attempt may not read the run again."""
-        if part not in self._run_reads and not self._is_closed:
+        if self._accepts_run_reads and part not in self._run_reads and not self._is_closed:
             self._run_reads |= {part}
             self._send(RunRead(self._run, part))
 

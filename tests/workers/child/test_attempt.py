@@ -9,7 +9,7 @@ from coord.workers.child.job_context import (
     MESSAGE_CHARS_MAX,
     JobContext,
 )
-from coord.workers.child_protocol import ProgressReport, RunJob
+from coord.workers.child_protocol import ProgressReport, RunJob, RunRead
 from coord.workers.jobs.job import Job
 
 pytestmark = pytest.mark.quick
@@ -97,3 +97,11 @@ def test_a_job_can_check_whether_it_is_cancelled() -> None:
     assert not found.cancelled
     found.cancelled.set()
     assert found.cancelled
+
+
+@pytest.mark.parametrize("is_accepted", [False, True])
+def test_reads_of_a_late_run_go_only_to_a_worker_that_accepts_them(is_accepted):
+    sent = []
+    run = RunJob(3, RUN.id, 1, b"", accepts_run_reads=is_accepted)
+    JobContext(run, Job("f"), sent.append).note_run_read("day")
+    assert sent == ([RunRead(3, "day")] if is_accepted else [])
