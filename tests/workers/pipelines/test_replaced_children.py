@@ -223,18 +223,21 @@ def test_a_replaced_function_is_not_revived_through_its_journal(kit: Kit) -> Non
         app.flows.redo(dead(kit, "send_durably"), "deliver")
 
 
-@pytest.mark.parametrize(
-    ("how", "stage"), [("unawaited", "other"), ("undone", ""), ("once a day", "bill")]
-)
+@pytest.mark.parametrize(("how", "stage"), [("unawaited", "other"), ("once a day", "bill")])
 def test_a_child_that_nothing_has_replaced_is_retried(kit: Kit, how: str, stage: str) -> None:
     made = bad_night(kit, how)
-    if stage:
-        kit.pipelines.retry(made, stage, again=True)
+    kit.pipelines.retry(made, stage, again=True)
     kit.run()
     assert not is_made_up(dead(kit))
     app.jobs.replay(dead(kit))
     kit.run()
     assert sent == ["invoice"]
+
+
+def test_the_child_of_an_undone_stage_is_not_retried(kit: Kit) -> None:
+    bad_night(kit, "undone")
+    with pytest.raises(NotReplayable, match="was undone"):
+        app.jobs.replay(dead(kit))
 
 
 def test_a_dead_child_of_the_restarted_stage_can_be_retried(kit: Kit) -> None:
