@@ -2,8 +2,12 @@
 
 Such a job may be input of any run. The jobs of pipelines do not count, because a stage would
 otherwise wait for its own pipeline. Neither does a job that has stepped aside.
+
+A job that was enqueued after the run's scheduled time counts only once its delay has passed.
+Otherwise a job that enqueues its own repetition would keep the gate closed permanently.
 """
 
+from functools import partial
 from typing import NamedTuple
 
 from coord.protocol.model import KeyValue
@@ -40,28 +44,36 @@ class UnpartitionedJobs:
         self._places = places
         self._last_keys: dict[str, bytes] = {}
 
-    async def find(self, queue: str, after_revision: int) -> UnpartitionedJob | None:
-        """Return an unfinished job that was enqueued after a revision; None if there is none.
+    async def find(
+        self, queue: str, after_revision: int, due_unix_ms: int
+    ) -> UnpartitionedJob | None:
+        """Return an unfinished job that a run waits for; None if there is none.
+
+        Args:
+            queue: the queue to search.
+            after_revision: jobs that were enqueued up to this revision do not count.
+            due_unix_ms: the scheduled time of the run.
 
         Raises:
             Compacted: the search took too long; repeat it.
         """
+        judge = partial(self._judge, queue, after_revision, due_unix_ms)
         # While the same job waits, a long backlog of other days is not read again.
         last_key = self._last_keys.pop(queue, self._places.queue(queue).prefix)
         reply = await self._client.get(last_key)
-        if (kv := only(reply)) and (job := await self._judge(queue, kv, after_revision)):
+        if (kv := only(reply)) and (job := await judge(kv)):
             return job
         for prefix in counted_prefixes(self._places, Drained(queue)):
             async for page in Pages(
                 self._client, prefix, limit=FIRST_PAGE_JOBS, most=PAGE_JOBS, revision=reply.revision
             ):
                 for kv in page.kvs:
-                    if job := await self._judge(queue, kv, after_revision):
+                    if job := await judge(kv):
                         return job
         return None
 
     async def _judge(
-        self, queue: str, kv: KeyValue, after_revision: int
+        self, queue: str, after_revision: int, due_unix_ms: int, kv: KeyValue
     ) -> UnpartitionedJob | None:
         """Return the job under a key if it counts, and remember that key."""
         job = decode_job(kv.value)
@@ -69,6 +81,9 @@ class UnpartitionedJobs:
         if job is None or job.partition or job.is_staged:
             return None
         if enqueued_revision(item) <= after_revision:
+            return None
+        is_delayed = kv.key.startswith(self._places.queue(queue).later) and not job.started_unix_ms
+        if is_delayed and job.created_unix_ms >= due_unix_ms:
             return None
         aside = only(await self._client.get(self._places.aside(queue) + item))
         if aside and aside.mod_revision == kv.mod_revision:

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from coord.errors import Refused
-from coord.workers import Drained, Limit, Pipeline, Stage, listed
+from coord.workers import Drained, Limit, Pipeline, Retry, Stage, listed
 from coord.workers.jobs.run_info import RunInfo
 from tests.workers.pipelines.sales import march
 
@@ -73,6 +73,27 @@ def test_drained_waits_for_a_job_without_a_partition(sales, is_queue_busy):
     sales.kit.advance(hours=4, minutes=59)
     assert sales.published == []
     sales.kit.advance(minutes=3)
+    assert sales.published == [(1, 30)]
+
+
+def test_drained_does_not_wait_for_each_repetition_of_a_job(sales):
+    @sales.app.job
+    def poll() -> None:
+        poll.options(queue="uploads", delay="40m").enqueue()
+
+    poll.enqueue()
+    sales.send(1, north=10, south=20)
+    sales.kit.advance(hours=4, minutes=5)
+    assert sales.published == [(1, 30)]
+
+
+def test_drained_waits_for_the_retry_of_a_job_that_came_after_the_scheduled_time(sales):
+    sales.kit.advance(hours=4)
+    sales.kit.fail_next("count", Retry(after=600))
+    sales.app.job_type("count").options(queue="uploads").enqueue(1)
+    sales.send(1, north=10, south=20)
+    assert sales.published == []
+    sales.kit.advance(minutes=12)
     assert sales.published == [(1, 30)]
 
 

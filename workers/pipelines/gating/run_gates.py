@@ -329,7 +329,9 @@ class RunGates:
                 observation = evolve(observation, guards=(*observation.guards, *tally.unchanged()))
                 if (await ask(self._client, build_filling_read(self._places, queue))).kvs:
                     states[drained] = LeafState(0, 1, by="more jobs are being enqueued")
-                elif job := await self._unpartitioned.find(queue, accepted_revision):
+                elif job := await self._unpartitioned.find(
+                    queue, accepted_revision, run.due_unix_ms
+                ):
                     states[drained] = LeafState(0, 1, by=f"job {job.id}, which has no partition")
                     wakes_unix_ms = observation.wake_unix_ms, job.recheck_unix_ms(now_unix_ms)
                     observation = evolve(observation, wake_unix_ms=min(filter(None, wakes_unix_ms)))
