@@ -4,7 +4,7 @@ The history survives the deletion of pipelines, and an awaited schedule keeps a 
 backfill of last month finds last month's runs. `upstream_times` selects the scheduled times.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 
 import msgspec
@@ -292,19 +292,20 @@ class RunHistory:
             own, versions, oldest, same_day=same_day
         )
         created_unix_ms = versions[0].at_unix_ms
-        # Merged times count once, as the time of their run, even if it has read only its own day.
-        fired_runs = (index.ledger.fate_of(due)[1] for due in scheduled_times)
-        run_by_due = {
-            fired.firing.due_unix_ms if fired else due: fired
-            for due, fired in zip(scheduled_times, fired_runs, strict=True)
-        }
-        scheduled_times = list(run_by_due)
+        run_by_due = {due: index.ledger.fate_of(due)[1] for due in scheduled_times}
+        distinct_runs = {fired.number: fired for fired in run_by_due.values() if fired}
         runs = await self._read_run_states(
-            [*filter(None, run_by_due.values())], stage, is_own=is_same_schedule
+            [*distinct_runs.values()], stage, is_own=is_same_schedule
+        )
+        # Merged times count once, as the time of their run, unless it has processed only its day.
+        day_readers = await self._select_day_readers(runs.values())
+        distinct_times = dict.fromkeys(
+            fired.firing.due_unix_ms if fired and fired.number not in day_readers else due
+            for due, fired in run_by_due.items()
         )
         upstream_runs = [
             runs.get(due) or AwaitedRun(due, index.state_without_run(due, created_unix_ms))
-            for due in scheduled_times
+            for due in distinct_times
         ]
         if is_same_schedule and own.cause == "backfill":
             upstream_runs = [
@@ -320,6 +321,22 @@ class RunHistory:
             if is_same_schedule or (since_creation and not predates_schedule)
             else upstream_runs
         )
+
+    async def _select_day_readers(self, awaited_runs: Iterable[AwaitedRun]) -> set[int]:
+        """Return the numbers of the late runs that succeeded, and read their day but no interval.
+
+        A run that has read neither, such as the refresh of a cache, serves its earlier days too.
+        """
+        done_runs = (awaited.run for awaited in awaited_runs if awaited.is_done)
+        late_runs = [run for run in done_runs if run and run.firing.merged_from_unix_ms]
+        keys = [
+            self._places.run_read(self._schedule, run.firing.due_unix_ms, part)
+            for run in late_runs
+            for part in ("day", "interval")
+        ]
+        kvs = await read_keys(self._client, keys) if keys else []
+        reads = zip(late_runs, kvs[::2], kvs[1::2], strict=True)
+        return {run.number for run, day_kv, interval_kv in reads if day_kv and not interval_kv}
 
     async def _match_scheduled_times(
         self,

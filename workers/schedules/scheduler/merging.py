@@ -5,8 +5,8 @@ Times are merged only if their intervals touch, so a pause stays a gap. With `co
 also have the same period.
 
 Without `covers`, there is one run even for several days. The earlier days are holes unless that run
-reads its interval; see `timetable.ledger`. Only a pipeline that waits for queues, run times or
-other runs gets a run for each day, because those gates describe the input of one day.
+reads its interval; see `timetable.ledger`. Only a pipeline that waits for queues, signals, run
+times or other runs gets a run for each day, because those gates describe the input of one day.
 
 A pipeline that counts successes merges no times without `covers`. The count is that of one
 interval, so a part of the input of a merged run would reach it.
@@ -14,6 +14,7 @@ interval, so a part of the input of a merged run would reach it.
 
 from msgspec.structs import replace
 
+from coord.workers.gates.conditions import signal_names_of
 from coord.workers.gates.partitions import partition_leaves
 from coord.workers.gates.windows import counted_leaves, success_queues
 from coord.workers.schedules.schedule import Owed, Schedule, ScheduleState
@@ -57,7 +58,10 @@ def take_merged(state: ScheduleState, schedule: Schedule) -> tuple[ScheduleState
 def _waits_for_its_day(schedule: Schedule) -> bool:
     pipeline = schedule.pipeline
     return pipeline is not None and (
-        pipeline.has_run_times or any(partition_leaves(stage.gate) for stage in pipeline.stages)
+        pipeline.has_run_times
+        or any(
+            partition_leaves(stage.gate) or signal_names_of(stage.gate) for stage in pipeline.stages
+        )
     )
 
 

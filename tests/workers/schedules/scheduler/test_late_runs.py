@@ -1,11 +1,11 @@
 """After an outage, a late run is the run of the latest missed time."""
 
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from itertools import pairwise
 
 import pytest
 
-from coord.workers import App, Context, Flow, Kit, PipelineBuilder
+from coord.workers import App, Context, Flow, Kit, PipelineBuilder, RunDone, Signal
 from coord.workers.schedules.scheduler.chore import BATCH_SCHEDULES
 from tests.workers.pipelines.sales import doctor
 from tests.workers.schedules.scheduler.test_merging import without_workers
@@ -136,3 +136,56 @@ def test_earlier_days_are_holes_unless_the_late_run_reads_its_interval(
         assert days == [1, 4, 5, *holes]
         assert not kit.schedules.intervals("billing", holes=True)
         assert not doctor(kit, "schedule")
+
+
+@pytest.mark.parametrize(
+    ("kind", "stage", "read", "left_out"),
+    [
+        pytest.param("job", "", lambda run: run.day, [2, 3], id="day"),
+        pytest.param("pipeline", "job", lambda run: run.day, [2, 3], id="day of a stage"),
+        pytest.param("job", "", str, [], id="nothing"),
+        pytest.param("job", "", lambda run: (run.day, run.interval), [], id="interval"),
+    ],
+)
+def test_run_done_waits_for_the_days_that_a_late_run_has_left_out(kind, stage, read, left_out):
+    app = App()
+    days = declare_billing(app, kind, read)
+    reports = []
+
+    @app.job
+    def total() -> None:
+        reports.append(sorted(days))
+
+    report = PipelineBuilder("report")
+    report.stage(total, gate=RunDone("billing", stage=stage))()
+    app.periodic("0 6 4 * *", report.build())
+    with Kit(app, start=START) as kit:
+        kit.advance(hours=4)
+        kit.advance(days=3, workers=False)
+        kit.advance(hours=3)
+        if left_out:
+            assert not reports
+            kit.schedules.start_backfill("billing", START, missing=True)
+            kit.advance(minutes=1)
+    assert reports == [[1, *left_out, 4]]
+
+
+def test_each_day_of_a_pipeline_waits_for_its_own_signal():
+    app = App()
+    days = []
+
+    @app.job
+    def load(ctx: Context) -> None:
+        days.append([time.day for time in ctx.run.interval])
+
+    night = PipelineBuilder("nightly")
+    night.stage(load, gate=Signal("north"))()
+    app.periodic("0 3 * * *", night.build())
+    with Kit(app, start=START) as kit:
+        kit.advance(days=1, hours=4, workers=False)
+        kit.schedules.signal("nightly", "north", due=date(2026, 1, 2))
+        kit.advance(minutes=1)
+        assert not days
+        kit.schedules.signal("nightly", "north", due=date(2026, 1, 1))
+        kit.advance(minutes=1)
+    assert days == [[31, 1], [1, 2]]
