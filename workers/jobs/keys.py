@@ -85,7 +85,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     subscription/TYPE/HANDLER  a handler of events of this type           value: Subscription
     statistics/MS/WORKER/START what a worker has run in one period, likewise     value: Report
     statistics/.last/done/NAME    the last success of a function             value: LastSuccess
-    statistics/.last/failed/, outage/   the jobs that have begun to fail; see `first_failures`
+    statistics/.last/failed/, outage/, recovered/   about failing jobs; see `first_failures`
     statistics/.last/expired/Q    the jobs that have expired                 value: Expired
     statistics/.last/snoozed/Q/NAME   a job that has only snoozed for a day  value: ITEM
     statistics/.last/snoozed/Q/NAME/recent   the same, if it is less than three days old
@@ -509,6 +509,11 @@ class Places:
     def last_failed(self) -> bytes:
         """The prefix of the jobs of each function that have most recently begun to fail."""
         return self.statistics + b".last/failed/"
+
+    @property
+    def last_recoveries(self) -> bytes:
+        """The prefix of the last success of each function that followed five failures or more."""
+        return self.statistics + b".last/recovered/"
 
     @property
     def last_outages(self) -> bytes:

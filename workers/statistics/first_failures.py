@@ -4,6 +4,7 @@ Together with the last success, this is the evidence for `jobs.lifecycle.lone_fa
 
     statistics/.last/failed/NAME     the latest few, with the times at which they began to fail
     statistics/.last/outage/Q/NAME   jobs wait for the next success   value: their last failure
+    statistics/.last/recovered/NAME  a job succeeded after five failures   value: when
 
 A job is reported at each of its failures, so a worker that dies before its next write loses
 nothing permanently. The keys are written at any format level, because 0.12.0 ignores them, and

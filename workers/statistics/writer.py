@@ -26,6 +26,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.expiries import Expiries
 from coord.workers.jobs.lifecycle.lone_failures import wants_wakeup
+from coord.workers.jobs.lifecycle.retry_time import is_beyond_plain_attempts
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.statistics.counts import (
     KEPT_MS,
@@ -80,6 +81,8 @@ class StatisticsWriter:
         self._first_failures: dict[str, dict[str, int]] = {}
         # Outages that are not written yet: the last failure, by queue and function.
         self._outages: dict[str, int] = {}
+        # Recoveries that are not written yet: the last one, by function.
+        self._recoveries: dict[str, int] = {}
         self._expiries = Expiries()
 
     def attempt(
@@ -115,6 +118,8 @@ class StatisticsWriter:
         self._successes[job.name] = LastSuccess(ended_unix_ms, longest_ms, waited_ms)
         if self._first_failures:  # their times cannot show that they came first in a millisecond
             self._first_failures.pop(job.name, None)
+        if job._failing is not None and is_beyond_plain_attempts(job, job.tries):
+            self._recoveries[job.name] = ended_unix_ms
 
     def failed(self, job_id: JobId, job: Job, unix_ms: int) -> None:
         """Record a failure that will be retried, as evidence of an outage. Call `attempt` first."""
@@ -171,6 +176,11 @@ class StatisticsWriter:
             for key, unix_ms in self._outages.items()
         }
         self._outages = {}
+        marks |= {
+            places.last_recoveries + name.encode(): b"%d" % unix_ms
+            for name, unix_ms in self._recoveries.items()
+        }
+        self._recoveries = {}
         self._marks |= marks
         for period in sorted(self._unwritten):
             is_written = False

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from collections import Counter
 from itertools import pairwise
 
 import pytest
@@ -151,6 +152,40 @@ def test_a_late_success_does_not_make_the_first_victims_of_an_outage_look_bad():
         shop.app.enqueue_many(shop.send.call(-item) for item in range(2, 6))
         kit.advance(minutes=30)
         assert first.status().state is State.LATER
+
+
+@pytest.mark.parametrize(("quota", "minutes"), [(3, 1), (8, 15)])
+def test_a_fan_out_loses_nothing_to_a_rate_limit(quota, minutes):
+    shop = Shop()
+    requests = Counter()
+
+    @shop.app.job
+    def fetch(item: int) -> None:
+        requests[window := shop.minute // minutes] += 1
+        if requests[window] > quota:
+            raise ValueError("too many requests")
+        shop.sent[item] = shop.minute
+
+    @shop.app.job
+    def fetch_all(flow: Flow) -> None:
+        flow.fan_out([fetch.call(item) for item in range(24)], concurrency=10)
+
+    with shop as kit:
+        fetch_all.enqueue()
+        kit.advance(hours=2)
+    assert len(shop.sent) == 24
+
+
+def test_a_bad_input_is_given_up_ten_minutes_after_the_victims_of_an_outage_recover():
+    shop = Shop(order=SKIPPED)
+    with shop as kit:
+        shop.is_down = True
+        bad, *_ = (shop.send.enqueue(item) for item in (-1, 1, 2))
+        kit.advance(minutes=20)
+        shop.is_down = False
+        shop.send.enqueue(3)
+        kit.advance(minutes=11)
+        assert (bad.status().state, list(shop.sent)) == (State.DEAD, [3, 1, 2])
 
 
 def test_a_tolerant_stage_continues_without_several_bad_items():

@@ -16,6 +16,9 @@ aside means, see `aside_jobs`.
 The end of an outage must not make its victims look like bad inputs. So if the function has
 succeeded while a job was waited for, that job's five minutes begin again.
 
+Nor must a service that accepts only some requests, as under a rate limit. There, jobs *recover*:
+they succeed after five failures or more. No job fails alone within ten minutes of a recovery.
+
 All of this applies only to default retries. A wait that the job has stated is never changed.
 """
 
@@ -30,6 +33,8 @@ from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.lifecycle.error_kinds import last_failure
 
 HOLD_UP_MS = 300_000
+# Jobs that are retried together cannot yet see each other's results, only those of the last round.
+RECOVERY_MS = 2 * HOLD_UP_MS
 OUTAGE_JOBS = 3  # so many jobs that begin to fail without a success in between are an outage
 EARLY_RETRY_GAP_MS = 60_000  # the shortest time from a failure to an early retry
 LAST_WAIT_MS = 1_000
@@ -77,11 +82,13 @@ class Evidence:
         success_unix_ms: its last success; 0 for none.
         other_failures_unix_ms: when other jobs began to fail; at least the latest OUTAGE_JOBS - 1.
         has_old_workers: whether a worker is running that would not follow a decision.
+        recovery_unix_ms: when a job last succeeded after five failures or more; 0 for never.
     """
 
     success_unix_ms: int = 0
     other_failures_unix_ms: tuple[int, ...] = ()
     has_old_workers: bool = False
+    recovery_unix_ms: int = 0
 
 
 @frozen
@@ -145,7 +152,8 @@ def judge(
     verdict = find_objection(since_unix_ms, evidence)
     latest_unix_ms = _find_time_before_next_spawn(job, dependents, now_unix_ms)
     if not verdict:
-        verdict, limit_unix_ms = _judge_lone_job(job, failure, since_unix_ms, dependents)
+        alone_unix_ms = max(since_unix_ms + HOLD_UP_MS, evidence.recovery_unix_ms + RECOVERY_MS)
+        verdict, limit_unix_ms = _judge_lone_job(job, failure, alone_unix_ms, dependents)
         latest_unix_ms = min(filter(None, (latest_unix_ms, limit_unix_ms)), default=0)
     due_unix_ms = failure.due_unix_ms
     if latest_unix_ms and not failure.is_wait_stated:
@@ -172,11 +180,14 @@ def judge(
 
 
 def _judge_lone_job(
-    job: Job, failure: Failure, since_unix_ms: int, dependents: Dependents
+    job: Job, failure: Failure, alone_unix_ms: int, dependents: Dependents
 ) -> tuple[Verdict, int]:
-    """Return the verdict if the function works, and the latest time of the next attempt, or 0."""
-    if failure.unix_ms < since_unix_ms + HOLD_UP_MS:
-        return "", since_unix_ms + HOLD_UP_MS
+    """Return the verdict if the function works, and the latest time of the next attempt, or 0.
+
+    `alone_unix_ms` is the time from which a failure shows that the job fails alone.
+    """
+    if failure.unix_ms < alone_unix_ms:
+        return "", min(alone_unix_ms, failure.unix_ms + HOLD_UP_MS)
     soon_unix_ms = failure.unix_ms + LAST_WAIT_MS
     if dependents.is_dispensable:
         return "last attempt", soon_unix_ms

@@ -52,8 +52,9 @@ async def read_and_judge(job_space: JobSpace, held: HeldJob, failure: Failure) -
 async def _read_evidence(job_space: JobSpace, held: HeldJob) -> Evidence:
     places = job_space.places
     name = held.job.name.encode()
-    success_kv, failures_kv = await read_keys(
-        job_space.client, [places.last_done + name, places.last_failed + name]
+    prefixes = (places.last_done, places.last_failed, places.last_recoveries)
+    success_kv, failures_kv, recovery = await read_keys(
+        job_space.client, [prefix + name for prefix in prefixes]
     )
     success = decode_as(success_kv.value, LastSuccess) if success_kv else None
     if success is None:
@@ -63,6 +64,7 @@ async def _read_evidence(job_space: JobSpace, held: HeldJob) -> Evidence:
         success.unix_ms,
         tuple(unix_ms for job_id, unix_ms in failures.items() if job_id != held.id),
         has_old_workers=not await job_space.levels.is_reached(VERDICTS_LEVEL),
+        recovery_unix_ms=int(recovery.value) if recovery and recovery.value.isdigit() else 0,
     )
 
 

@@ -97,6 +97,7 @@ def test_the_records_and_keys_are_as_in_the_golden_file():
         SpawnedKeys(places).call("poll", "0" * 32).decode(),
         places.last_failed.decode(),
         places.last_outages.decode(),
+        places.last_recoveries.decode(),
     )
     for record, line in zip(records, GOLDEN.read_bytes().splitlines(), strict=True):
         assert msgspec.json.encode(record) == line
