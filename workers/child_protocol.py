@@ -385,6 +385,10 @@ class Finished(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """In place of `spawned`, if the jobs were sent in pages."""
 
 
+type ServiceFailure = Literal["", "refused", "unanswered"]
+"""How another service has failed: before it began to work on the request, or possibly later."""
+
+
 class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     """An attempt that failed: why, and whether to retry.
 
@@ -412,6 +416,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         is_deliberate: whether the application has failed on purpose; see `flows.replay.failures`.
         encoded_headline: the short form of `cause`, if that is encoded.
         is_unanswered: whether a request with the job's idempotency key may have got no answer.
+        service_failure: how another service has failed, if the error shows that.
     """
 
     run: int
@@ -435,6 +440,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     error_class: str = ""
     encoded_headline: str = ""
     is_unanswered: bool = False
+    service_failure: ServiceFailure = ""
 
 
 class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):

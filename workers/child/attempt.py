@@ -31,7 +31,7 @@ from coord.workers.child.process import end_copy, rss_bytes
 from coord.workers.child.result_encoding import BadResult as BadResult
 from coord.workers.child.result_encoding import encode_or_paginate, fitting_note
 from coord.workers.child.result_encoding import encode_result as encode_result
-from coord.workers.child.unanswered_requests import is_unanswered
+from coord.workers.child.unanswered_requests import find_service_failure, is_unanswered
 from coord.workers.child_protocol import (
     LOG_BYTES_MAX,
     SNOOZE_LOG_CHARS_MAX,
@@ -232,7 +232,10 @@ class Execution:
             failure = self.failed(
                 "", _describe_with_cause(error), error, after_ms=_requested_delay_ms(error)
             )
-            return msgspec.structs.replace(failure, is_requested=True)
+            service_failure = find_service_failure(error)
+            return msgspec.structs.replace(
+                failure, is_requested=True, service_failure=service_failure
+            )
         can_retry = not self.context.is_hopeless(error)
         if isinstance(error, CallRejected):
             # A checked job without a seal is from an old release of a program, so it waits.
@@ -268,6 +271,7 @@ class Execution:
         is_durable = bool(getattr(self.function, "version", 0))
         return msgspec.structs.replace(
             failure,
+            service_failure=find_service_failure(error),
             is_bug=is_lasting(error, declared),
             is_deliberate=is_deliberate(error, declared, in_body=is_durable),
         )

@@ -26,7 +26,7 @@ from coord.workers.jobs.lifecycle.lone_failures import OUTAGE_JOBS
 
 
 class FirstFailures(msgspec.Struct, frozen=True):
-    """When each of the latest jobs began to fail, in Unix milliseconds, by job ID."""
+    """When each of the latest jobs began to fail, in Unix milliseconds, by ID, latest first."""
 
     since: ClassVar[int] = 9
     jobs: dict[str, int]

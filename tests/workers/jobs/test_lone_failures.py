@@ -3,7 +3,9 @@
 import asyncio
 import logging
 from collections import Counter
+from email.message import Message
 from itertools import pairwise
+from urllib.error import HTTPError
 
 import pytest
 
@@ -128,6 +130,31 @@ def test_nothing_is_given_up_while_a_worker_of_the_previous_release_runs():
         shop.send.enqueue(1)
         kit.advance(minutes=30)
         assert "until all workers use format level 9" in shop.explain(bad)
+
+
+def test_the_first_victim_of_an_outage_is_waited_for_although_no_other_job_can_fail():
+    shop = Shop(order=Order("account", on_dead="skip"))
+    with shop as kit:
+        shop.send.enqueue(1)
+        kit.advance(seconds=1)
+        shop.is_down = True
+        shop.send.enqueue(2)
+        shop.start_report(Drained("out"))
+        kit.advance(minutes=15)
+        shop.is_down = False
+        kit.advance(minutes=5)
+    assert (list(shop.sent), shop.notes) == ([1, 2], [("report", int(shop.sent[2]))])
+
+
+def test_an_unreachable_server_is_a_bad_input_if_other_jobs_succeed_meanwhile():
+    shop = Shop(order=SKIPPED)
+    shop.error = TimeoutError()
+    with shop as kit:
+        bad = shop.send.enqueue(-1)
+        kit.advance(seconds=1)
+        shop.send.enqueue(1)
+        kit.advance(minutes=6)
+        assert bad.status().state is State.DEAD
 
 
 def test_one_success_in_an_outage_kills_no_job():
@@ -338,6 +365,25 @@ def test_later_periods_run_between_the_attempts_of_a_bad_one_but_never_during_th
     assert hours == [1, 3, 4, 2, 5]
 
 
+def test_a_job_does_not_poll_for_a_turn_that_a_delayed_run_holds():
+    shop = Shop()
+
+    @shop.app.periodic("0 * * * *", covers="previous hour")
+    @shop.app.job
+    def load(ctx: Context) -> None:
+        if ctx.run.due.hour == 2:
+            raise ValueError("no such item")
+        if ctx.run.due.hour == 4:
+            raise Snooze(after="1d")
+
+    with shop as kit:
+        kit.advance(hours=3, workers=False)
+        kit.advance(hours=2)
+        revision = kit.client.get(b"any").revision
+        kit.advance(hours=2)
+        assert kit.client.get(b"any").revision - revision < 60
+
+
 # --- resuming ---
 
 
@@ -354,7 +400,25 @@ def test_the_end_of_an_outage_wakes_the_retries_oldest_first_and_once():
             kit.advance(minutes=5)
     assert list(shop.sent)[:4] == [4, 1, 2, 3]
     assert shop.sent[3] < 81
-    assert [int(minute) for item, minute in shop.calls if item == -1 and minute > 80] == [80, 85]
+    minutes = [int(minute) for item, minute in shop.calls if item == -1 and minute > 80]
+    assert minutes == [80, 85, 90]  # it is judged ten minutes after the others have recovered
+
+
+@pytest.mark.parametrize(
+    ("error", "is_probed"), [(ConnectionRefusedError, True), (TimeoutError, False)]
+)
+def test_one_job_finds_the_end_of_an_outage_if_its_attempts_have_no_effect(error, is_probed):
+    shop = Shop()
+    shop.error = error
+    with shop as kit:
+        for item in (-1, -2, -3):
+            shop.send.enqueue(item)
+        kit.advance(minutes=80)
+        attempts = sorted(Counter(item for item, _ in shop.calls).values())
+        shop.error = None
+        kit.advance(minutes=6)
+    assert (len(shop.sent), attempts[2] > 15) == (3 * is_probed, is_probed)
+    assert attempts[1] <= 14
 
 
 def test_new_jobs_of_an_order_key_retry_its_first_job_at_most_once_a_minute():
@@ -420,14 +484,18 @@ def test_a_keep_call_replaces_a_job_that_has_failed_five_times(is_bulk):
         assert (bad.status().state, list(shop.sent)) == (State.CANCELLED, [2])
 
 
-def test_a_keep_call_does_not_replace_a_job_whose_request_got_no_answer():
+@pytest.mark.parametrize("status", [None, 504])
+def test_a_keep_call_does_not_replace_a_job_whose_request_got_no_answer(status):
     app = App()
     keys = set()
 
     @app.job(unique=Unique(key="{order}", policy="keep"))
     def pay(ctx: Context, order: int, note: str) -> None:
         keys.add(ctx.key)
-        raise TimeoutError
+        if status is None:
+            raise TimeoutError
+        with HTTPError("http://localhost/", status, "", Message(), None) as error:
+            raise error
 
     with Kit(app, check_failures=False) as kit:
         first = pay.enqueue(7, "first")

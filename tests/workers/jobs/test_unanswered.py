@@ -8,7 +8,7 @@ import pytest
 
 from coord.testing.local import in_loop
 from coord.workers import App, AsyncKit, Context, Kit, Order, Snooze, State, Unique
-from coord.workers.child.unanswered_requests import is_unanswered
+from coord.workers.child.unanswered_requests import find_service_failure, is_unanswered
 from coord.workers.doctor.facts import quick_facts
 from coord.workers.doctor.findings import findings
 from coord.workers.overview.reader import read_overview
@@ -186,3 +186,16 @@ def test_the_errors_of_http_clients(library):
             client.post(url, timeout=0.2)
     assert not is_unanswered(refused.value)
     assert is_unanswered(timed_out.value)
+
+
+@pytest.mark.parametrize(
+    ("status", "failure"), [(404, ""), (429, "refused"), (503, "refused"), (504, "unanswered")]
+)
+def test_the_status_of_a_response_shows_how_its_service_failed(status, failure):
+    httpx = pytest.importorskip("httpx")
+    response = httpx.Response(status, request=httpx.Request("POST", "http://localhost/"))
+    with pytest.raises(httpx.HTTPStatusError) as raised:
+        response.raise_for_status()
+    wrapper = ValueError("the payment failed")
+    wrapper.__cause__ = raised.value
+    assert find_service_failure(wrapper) == failure

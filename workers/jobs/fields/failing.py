@@ -19,6 +19,7 @@ class Failing(Rewritten, frozen=True, omit_defaults=True):
         wakeup: whether the next success of its function ends its wait, or one has already.
         early_retries: how many attempts were added to those of its backoff.
         regular_due_unix_ms: while such an attempt is pending, the time of the next regular one.
+        began_unix_ms: when the first of these attempts started.
     """
 
     since: ClassVar[int] = 9
@@ -28,3 +29,4 @@ class Failing(Rewritten, frozen=True, omit_defaults=True):
     wakeup: Wakeup = ""
     early_retries: int = 0
     regular_due_unix_ms: int = 0
+    began_unix_ms: int = 0

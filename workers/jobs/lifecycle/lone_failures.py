@@ -13,6 +13,12 @@ for five minutes although its function works. Each failure is judged again:
 A job is *dispensable* if the program says how it continues without the job. For what stepping
 aside means, see `aside_jobs`.
 
+An error that shows an unavailable service, such as a timeout, outweighs an earlier success. Only a
+success since the job's first attempt started shows that this service is the job's own.
+
+In an outage, no success wakes the retries until one of them is due. So if requests are refused,
+which has no effect, the job that began to fail last is retried every five minutes.
+
 The end of an outage must not make its victims look like bad inputs. So if the function has
 succeeded while a job was waited for, that job's five minutes begin again.
 
@@ -66,12 +72,18 @@ class Failure:
         unix_ms: when it ended.
         due_unix_ms: the time of the next attempt.
         is_wait_stated: whether the job has chosen that time.
+        started_unix_ms: when it started.
+        is_service_down: whether its error shows that a service is unavailable.
+        was_refused: whether that service has certainly not worked on the request.
     """
 
     attempt: int
     unix_ms: int
     due_unix_ms: int
     is_wait_stated: bool = False
+    started_unix_ms: int = 0
+    is_service_down: bool = False
+    was_refused: bool = False
 
 
 @frozen
@@ -82,12 +94,14 @@ class Evidence:
         success_unix_ms: its last success; 0 for none.
         other_failures_unix_ms: when other jobs began to fail; at least the latest OUTAGE_JOBS - 1.
         has_old_workers: whether a worker is running that would not follow a decision.
+        is_latest: whether this job is the last of at least OUTAGE_JOBS that have begun to fail.
         recovery_unix_ms: when a job last succeeded after five failures or more; 0 for never.
     """
 
     success_unix_ms: int = 0
     other_failures_unix_ms: tuple[int, ...] = ()
     has_old_workers: bool = False
+    is_latest: bool = False
     recovery_unix_ms: int = 0
 
 
@@ -110,7 +124,7 @@ def note_failure(job: Job, failure: Failure) -> Job:
     failing = job._failing if failure.attempt > 1 else None
     # A worker of 0.12.0 restarts the retry period without clearing this state.
     if failing is None or failing.since_unix_ms < job.retry_until_unix_ms - retry_time.PATIENCE_MS:
-        failing = Failing(failure.unix_ms)
+        failing = Failing(failure.unix_ms, began_unix_ms=failure.started_unix_ms)
     is_beyond = retry_time.is_beyond_plain_attempts(job, failure.attempt)
     due_unix_ms = failure.due_unix_ms if is_beyond and not failure.is_wait_stated else 0
     return replace(
@@ -150,11 +164,15 @@ def judge(
     if failing.verdict in _WAITED_FOR and has_new_success:
         since_unix_ms = now_unix_ms
     verdict = find_objection(since_unix_ms, evidence)
+    if failure.is_service_down and evidence.success_unix_ms < failing.began_unix_ms:
+        verdict = "no success"
+    is_probe = verdict in _WAITED_FOR and failure.was_refused and evidence.is_latest
     latest_unix_ms = _find_time_before_next_spawn(job, dependents, now_unix_ms)
+    limit_unix_ms = now_unix_ms + HOLD_UP_MS if is_probe else 0
     if not verdict:
         alone_unix_ms = max(since_unix_ms + HOLD_UP_MS, evidence.recovery_unix_ms + RECOVERY_MS)
         verdict, limit_unix_ms = _judge_lone_job(job, failure, alone_unix_ms, dependents)
-        latest_unix_ms = min(filter(None, (latest_unix_ms, limit_unix_ms)), default=0)
+    latest_unix_ms = min(filter(None, (latest_unix_ms, limit_unix_ms)), default=0)
     due_unix_ms = failure.due_unix_ms
     if latest_unix_ms and not failure.is_wait_stated:
         due_unix_ms = min(due_unix_ms, latest_unix_ms)
@@ -167,7 +185,7 @@ def judge(
     wakeup: Wakeup = "wanted" if may_be_outage else ""
     if failing.wakeup == "used":
         wakeup = "used"
-    if not verdict and due_unix_ms < failure.due_unix_ms:
+    if (is_probe or not verdict) and due_unix_ms < failure.due_unix_ms:
         failing = _add_early_retry(failing, due_unix_ms)
     failing = replace(
         failing,

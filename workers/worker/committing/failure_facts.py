@@ -13,6 +13,7 @@ from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import FlowKeys, decode_awaited
 from coord.workers.jobs.lifecycle.lone_failures import (
+    OUTAGE_JOBS,
     Dependents,
     Evidence,
     Failure,
@@ -57,13 +58,13 @@ async def _read_evidence(job_space: JobSpace, held: HeldJob) -> Evidence:
         job_space.client, [prefix + name for prefix in prefixes]
     )
     success = decode_as(success_kv.value, LastSuccess) if success_kv else None
-    if success is None:
-        return Evidence()
+    success_unix_ms = success.unix_ms if success else 0
     failures = decode_first_failures(failures_kv)
     return Evidence(
-        success.unix_ms,
+        success_unix_ms,
         tuple(unix_ms for job_id, unix_ms in failures.items() if job_id != held.id),
         has_old_workers=not await job_space.levels.is_reached(VERDICTS_LEVEL),
+        is_latest=len(failures) >= OUTAGE_JOBS and held.id == next(iter(failures)),
         recovery_unix_ms=int(recovery.value) if recovery and recovery.value.isdigit() else 0,
     )
 

@@ -194,7 +194,13 @@ class Outcomes:
         is_default_retry = held.job.backoff.patient and held.flow is None
         if is_default_retry and _may_pass(held, outcome) and not outcome.has_crashed:
             failure = lone_failures.Failure(
-                held.attempt, now_unix_ms, retry.due_unix_ms, is_wait_stated=outcome.after_ms >= 0
+                held.attempt,
+                now_unix_ms,
+                retry.due_unix_ms,
+                is_wait_stated=outcome.after_ms >= 0,
+                started_unix_ms=held.started_unix_ms,
+                is_service_down=bool(outcome.service_failure),
+                was_refused=outcome.service_failure == "refused",
             )
             held.update_job(lone_failures.note_failure(held.job, failure))
             if lone_failures.needs_verdict(held.job, failure):
