@@ -26,10 +26,11 @@ from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import Refused
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.job import HISTORY_MAX, Job
+from coord.workers.jobs.job import HISTORY_MAX, Job, decode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.retry_time import PATIENCE_MS, is_beyond_plain_attempts
 from coord.workers.jobs.lifecycle.run_jobs import SpawnedKeys
+from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
 from coord.workers.worker.held_job import Defer, HeldJob
@@ -41,6 +42,7 @@ lazy from coord.workers.schedules.pauses.stops import is_paused
 lazy from coord.workers.schedules.schedule import Schedule
 
 RECHECK_MS = 60_000
+TURN_WAIT_MS_MAX = 900_000  # the run that has the turn may be retried early or cancelled
 REPLACING_LEVEL = 9
 AFTER_REMOVAL_MS = 300_000
 CLAIM_DELAY_MS = 600_000  # a retry may wait this long in a busy queue without counting as late
@@ -145,9 +147,22 @@ async def take_turn(context: SessionContext, held: HeldJob) -> Defer | None:
         context.client.txn,
         [ops.missing(prefix, prefix=True)],
         [ops.put(own_key)],
-        [ops.get(own_key)],  # from a lost claim, or a request whose answer was lost
+        [ops.get(prefix, prefix=True)],
     )
     reply = await until_answered(take, warn("cluster unavailable", worker=context.settings.name))
-    if reply.succeeded or only(reply.replies[0]):
+    keys = [] if reply.succeeded else [kv.key for kv in range_replies(reply)[0].kvs]
+    # Its own key remains from a lost claim, or from a request whose answer was lost.
+    if not keys or own_key in keys:
         return None
-    return Defer(context.timer.now_unix_ms() + RECHECK_MS)
+    holder = keys[0].removeprefix(prefix).decode(errors="replace")
+    due_unix_ms = await until_answered(partial(_read_due_unix_ms, context.job_space, holder))
+    now_unix_ms = context.timer.now_unix_ms()
+    return Defer(now_unix_ms + min(max(due_unix_ms - now_unix_ms, RECHECK_MS), TURN_WAIT_MS_MAX))
+
+
+async def _read_due_unix_ms(job_space: JobSpace, run_id: str) -> int:
+    """Return the time until which the job of a run is delayed; 0 if it is not."""
+    queue, _, item = run_id.rpartition(":")
+    kv = only(await job_space.client.get(job_space.places.queue(queue).later + item.encode()))
+    job = decode_job(kv.value) if kv else None
+    return job.due_unix_ms if job else 0
