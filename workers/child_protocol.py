@@ -417,6 +417,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         encoded_headline: the short form of `cause`, if that is encoded.
         is_unanswered: whether a request with the job's idempotency key may have got no answer.
         service_failure: how another service has failed, if the error shows that.
+        has_used_key: whether it has read the job's idempotency key.
     """
 
     run: int
@@ -441,6 +442,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     encoded_headline: str = ""
     is_unanswered: bool = False
     service_failure: ServiceFailure = ""
+    has_used_key: bool = False
 
 
 class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):

@@ -262,6 +262,8 @@ class Execution:
         """Add to an outcome whether a request with the job's key may have got no answer."""
         if not (self.context.has_used_key and isinstance(outcome, Failed | Stopped)):
             return outcome
+        if isinstance(outcome, Failed):
+            outcome = msgspec.structs.replace(outcome, has_used_key=True)
         is_cut_off = self.soft_limited or self.interruption is not None
         return msgspec.structs.replace(outcome, is_unanswered=is_cut_off or is_unanswered(error))
 

@@ -3,9 +3,7 @@
 import asyncio
 import logging
 from collections import Counter
-from email.message import Message
 from itertools import pairwise
-from urllib.error import HTTPError
 
 import pytest
 
@@ -484,25 +482,24 @@ def test_a_keep_call_replaces_a_job_that_has_failed_five_times(is_bulk):
         assert (bad.status().state, list(shop.sent)) == (State.CANCELLED, [2])
 
 
-@pytest.mark.parametrize("status", [None, 504])
-def test_a_keep_call_does_not_replace_a_job_whose_request_got_no_answer(status):
+@pytest.mark.parametrize(
+    ("error", "key_count"), [(TimeoutError, 1), (ValueError, 1), (ConnectionRefusedError, 2)]
+)
+def test_a_keep_call_does_not_replace_a_job_whose_request_may_have_taken_effect(error, key_count):
     app = App()
     keys = set()
 
     @app.job(unique=Unique(key="{order}", policy="keep"))
     def pay(ctx: Context, order: int, note: str) -> None:
         keys.add(ctx.key)
-        if status is None:
-            raise TimeoutError
-        with HTTPError("http://localhost/", status, "", Message(), None) as error:
-            raise error
+        raise error
 
     with Kit(app, check_failures=False) as kit:
-        first = pay.enqueue(7, "first")
+        pay.enqueue(7, "first")
         kit.advance(minutes=10)
-        assert pay.enqueue(7, "second").id == first.id
+        pay.enqueue(7, "second")
         kit.advance(minutes=10)
-    assert len(keys) == 1
+    assert len(keys) == key_count
 
 
 def test_an_equal_keep_call_retries_the_job_early():

@@ -20,6 +20,7 @@ class Failing(Rewritten, frozen=True, omit_defaults=True):
         early_retries: how many attempts were added to those of its backoff.
         regular_due_unix_ms: while such an attempt is pending, the time of the next regular one.
         began_unix_ms: when the first of these attempts started.
+        has_used_key: whether a request with its `ctx.key` may have taken effect.
     """
 
     since: ClassVar[int] = 9
@@ -30,3 +31,4 @@ class Failing(Rewritten, frozen=True, omit_defaults=True):
     early_retries: int = 0
     regular_due_unix_ms: int = 0
     began_unix_ms: int = 0
+    has_used_key: bool = False

@@ -75,6 +75,7 @@ class Failure:
         started_unix_ms: when it started.
         is_service_down: whether its error shows that a service is unavailable.
         was_refused: whether that service has certainly not worked on the request.
+        has_used_key: whether it has read `ctx.key`.
     """
 
     attempt: int
@@ -84,6 +85,7 @@ class Failure:
     started_unix_ms: int = 0
     is_service_down: bool = False
     was_refused: bool = False
+    has_used_key: bool = False
 
 
 @frozen
@@ -125,6 +127,8 @@ def note_failure(job: Job, failure: Failure) -> Job:
     # A worker of 0.12.0 restarts the retry period without clearing this state.
     if failing is None or failing.since_unix_ms < job.retry_until_unix_ms - retry_time.PATIENCE_MS:
         failing = Failing(failure.unix_ms, began_unix_ms=failure.started_unix_ms)
+    if failure.has_used_key and not failure.was_refused:
+        failing = replace(failing, has_used_key=True)
     is_beyond = retry_time.is_beyond_plain_attempts(job, failure.attempt)
     due_unix_ms = failure.due_unix_ms if is_beyond and not failure.is_wait_stated else 0
     return replace(
@@ -178,7 +182,7 @@ def judge(
         due_unix_ms = min(due_unix_ms, latest_unix_ms)
     job = retry_time.after_failure(job, failure.attempt, now_unix_ms, due_unix_ms)
     if verdict == "last attempt":
-        failing = Failing(since_unix_ms, verdict)
+        failing = Failing(since_unix_ms, verdict, has_used_key=failing.has_used_key)
         return replace(job, attempts_max=failure.attempt + 1, _failing=failing), due_unix_ms
     # An earlier success is weak evidence: the job may be the first victim of an outage.
     may_be_outage = verdict in _WAITED_FOR or evidence.success_unix_ms < since_unix_ms

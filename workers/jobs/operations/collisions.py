@@ -159,8 +159,8 @@ def _may_replace(conflict: Collision, holder: Job) -> bool:
     # Equal arguments look different when they are encrypted.
     is_different = job.args != holder.args and not (is_marked(job.args) or is_marked(holder.args))
     is_needed = holder.group or holder.unique_until_unix_ms or owners_in(conflict.entry.value)
-    # A new job has a new `ctx.key`, with which it would repeat a request that got no answer.
-    is_in_doubt = holder._unanswered_unix_ms > 0
+    # A new job has a new `ctx.key`, with which it would repeat a request that took effect.
+    is_in_doubt = holder._unanswered_unix_ms or (holder._failing and holder._failing.has_used_key)
     return is_newer and is_different and job.name == holder.name and not (is_needed or is_in_doubt)
 
 

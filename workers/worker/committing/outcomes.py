@@ -201,6 +201,7 @@ class Outcomes:
                 started_unix_ms=held.started_unix_ms,
                 is_service_down=bool(outcome.service_failure),
                 was_refused=outcome.service_failure == "refused",
+                has_used_key=outcome.has_used_key,
             )
             held.update_job(lone_failures.note_failure(held.job, failure))
             if lone_failures.needs_verdict(held.job, failure):

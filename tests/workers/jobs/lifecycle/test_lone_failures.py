@@ -88,7 +88,7 @@ def test_an_early_retry_does_not_postpone_the_regular_ones():
 
 def test_the_records_and_keys_are_as_in_the_golden_file():
     places = Places()
-    failing = Failing(1_000, "aside", 2_000, "used", 1, 3_000, 900)
+    failing = Failing(1_000, "aside", 2_000, "used", 1, 3_000, 900, has_used_key=True)
     job = Job("send", _failing=failing, _catching_snooze=2)
     records = (
         job,
