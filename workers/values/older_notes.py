@@ -1,6 +1,7 @@
 """Recognises the type notes in which 0.12.0 has stored the private attributes of a model."""
 
 from collections.abc import Iterator
+from typing import Any
 
 from coord.workers.jobs.fields.type_notes import TypeNode, decode_note
 from coord.workers.values.allowed_classes import is_model
@@ -14,7 +15,7 @@ def has_private_state(note: str, value: object) -> bool:
     stored = set(_list_stored_attributes(decoded[1])) if decoded else set()
     if not stored:
         return False
-    classes: set[type] = {type(part) for part in walk_mutable_parts(value, with_attributes=False)}
+    classes: set[Any] = {type(part) for part in walk_mutable_parts(value, with_attributes=False)}
     return any(
         (traits_of(cls).digest, name) in stored
         for cls in filter(is_model, classes)
