@@ -21,7 +21,7 @@ def fill(client, prefix, megabytes):
 
 @pytest.mark.parametrize("old_members", [("n3",), ("n1", "n2")], ids=["old follower", "old leader"])
 def test_a_member_catches_up_from_the_other_release(tmp_path, previous_release, old_members):
-    fleet = NodeFleet(tmp_path, SHORT_LOG)
+    fleet = NodeFleet(tmp_path, (*SHORT_LOG, "--log-level", "info"))
     try:
         for name in old_members:
             fleet.run_code(name, previous_release)
