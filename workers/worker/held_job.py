@@ -45,6 +45,7 @@ from coord.workers.jobs.lifecycle.attempts import LOST as LOST
 from coord.workers.jobs.lifecycle.durable import undo_advice
 from coord.workers.jobs.lifecycle.run_jobs import FanOut
 from coord.workers.jobs.lifecycle.uncancel import save_job
+from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import StageRun
 from coord.workers.worker.attempt_stop import AttemptStop
@@ -558,10 +559,10 @@ def decide_next_step(
     else:
         cause = outcome.cause
         after_ms = outcome.after_ms
+        # A debounced job has no parent once durable functions share it, but they still await it.
+        is_for_flow = held.job.has_parent or is_debounced(held.job)
         code = (
-            cause_codes.DELIBERATE
-            if outcome.is_deliberate and held.job.has_parent
-            else cause_codes.OTHER
+            cause_codes.DELIBERATE if outcome.is_deliberate and is_for_flow else cause_codes.OTHER
         )
         attempt = _build_failed_attempt(held, cause, worker, now_unix_ms, outcome.log, code)
         attempt = msgspec.structs.replace(

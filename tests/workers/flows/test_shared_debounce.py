@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from coord.workers import App, Context, Flow, Kit, State, Unique
+from coord.workers import App, Context, Flow, Kit, NoRetry, State, Unique
 from tests.tiers import sampled
 
 HISTORIES_PER_CASE = 10
@@ -132,3 +132,26 @@ def test_a_shared_job_is_cancelled_only_with_its_last_workflow(order):
             workflows[number].cancel()
             kit.run()
             assert job.status().state is state
+
+
+def test_the_deliberate_failure_of_a_shared_job_undoes_each_workflow():
+    app = App()
+    undone = []
+
+    def release(number: int) -> None:
+        undone.append(number)
+
+    @app.job(delay=5, unique=Unique(policy="debounce", max_wait=60))
+    def rebuild() -> None:
+        raise NoRetry
+
+    @app.job
+    def sync(flow: Flow, number: int) -> None:
+        flow.undo(release, number)
+        rebuild.enqueue().result()
+
+    with Kit(app, check_failures=False) as kit:
+        handles = [sync.enqueue(number) for number in range(2)]
+        kit.advance(minutes=1)
+        assert [handle.status().state for handle in handles] == [State.DEAD] * 2
+        assert sorted(undone) == [0, 1]

@@ -20,7 +20,7 @@ WITHOUT_UNDO = "without_undo"
 REPLACED = "replaced"
 WAITING_FOR_JOB = "waiting_for_job"
 WAITING_FOR_WORK = "waiting_for_work"  # that an attempt has left running
-DELIBERATE = "deliberate"  # the child of a durable function has failed on purpose
+DELIBERATE = "deliberate"  # a durable function's child, or a debounced job, has failed on purpose
 KEY_EXPIRED = "key_expired"  # the job waits for a person; see `unanswered`
 OTHER = "other"
 
