@@ -126,7 +126,10 @@ class Scheduler:
         handlers = task.find_handlers()
         classes = specific_classes(suspending_error)
         is_caught = (
-            (handlers.is_gathered and self._run.find_mistake(error) is None)
+            (
+                self._run.find_mistake(error) is None
+                and self._run.is_answered(suspending_error, handlers)
+            )
             or mentions((frame.f_code for frame in handlers.outer_frames), classes)
             or handlers.catch(classes, also_later=True)
         )

@@ -1,10 +1,11 @@
 """How long a failing step is retried, what follows, and when a suspended step is repeated."""
 
+import asyncio
 from urllib.error import URLError
 
 import pytest
 
-from coord.workers import App, Flow, Kit
+from coord.workers import App, AsyncFlow, Flow, Kit, State
 from coord.workers.doctor.flow_findings import find_flow_findings
 from coord.workers.flows.suspensions import build_replay_txns
 from coord.workers.formatting.flow_text import waits
@@ -48,6 +49,34 @@ def translates(flow, ship, book):
         raise Declined from error
 
 
+def raises_later(flow, ship, book):
+    errors = []
+    try:
+        flow.step(ship, flow)
+    except Exception as error:  # noqa: BLE001
+        errors.append(error)
+    if errors:
+        raise errors[0]
+
+
+def raises_after_a_step(flow, ship, book):
+    errors = []
+    try:
+        flow.step(ship, flow)
+    except Exception as error:  # noqa: BLE001
+        errors.append(error)
+    flow.step(book, "apologized")
+    if errors:
+        raise errors[0]
+
+
+def translates_single_attempt(flow, ship, book):
+    try:
+        flow.options(max_attempts=1).step(ship, flow)
+    except OSError as error:
+        raise Declined from error
+
+
 def single_attempt(flow, ship, book):
     try:
         flow.options(max_attempts=1).step(ship, flow)
@@ -67,7 +96,8 @@ class Order:
         def ship(flow: Flow) -> None:
             assert flow.key
             self.attempts += 1
-            raise make_error()
+            if error := make_error():
+                raise error
 
         @self.app.job
         def fulfil(flow: Flow) -> None:
@@ -126,8 +156,9 @@ def describe(order, job_id):
     return finding.detail, list(waits(order.app.flows.view(job_id)))[1]
 
 
-def test_after_the_first_day_only_a_person_or_a_reload_repeats_a_step():
-    order = Order(uncaught, lambda: URLError("503"))
+@pytest.mark.parametrize("body", [uncaught, raises_later])
+def test_after_the_first_day_only_a_person_or_a_reload_repeats_a_step(body):
+    order = Order(body, lambda: URLError("503"))
     with order.kit as kit:
         job_id = order.fulfil.enqueue().id
         kit.advance(hours=8)
@@ -159,3 +190,83 @@ def test_a_bug_is_tried_daily():
         attempts = order.attempts
         kit.advance(days=2)
         assert order.attempts == attempts + 2
+
+
+@pytest.mark.parametrize(
+    ("body", "outage_minutes", "state"),
+    [
+        (raises_later, 20, State.DONE),
+        (translates, 480, State.DONE),
+        (raises_after_a_step, 20, State.LATER),
+        (translates_single_attempt, 20, State.LATER),
+    ],
+)
+def test_a_step_is_repeated_after_an_outage_if_its_handler_has_only_passed_the_error_on(
+    body, outage_minutes, state
+):
+    errors = [ConnectionError()]
+    order = Order(body, lambda: errors[0])
+    with order.kit as kit:
+        handle = order.fulfil.enqueue()
+        kit.advance(minutes=outage_minutes)
+        errors[0] = None
+        attempts = order.attempts
+        kit.advance(hours=8)
+        assert handle.status().state is state
+        assert order.attempts == attempts + (state is State.DONE)
+        assert "refunded" not in order.ledger
+
+
+async def in_task_group(flow, ship):
+    async with asyncio.TaskGroup() as group:
+        group.create_task(flow.step(ship))
+        group.create_task(flow.sleep(600))
+
+
+async def in_gather(flow, ship):
+    await asyncio.gather(flow.step(ship))
+
+
+@pytest.mark.parametrize("start", [in_task_group, in_gather])
+@pytest.mark.parametrize(
+    ("error", "has_fallback", "expected"),
+    [
+        (ConnectionError, True, ["fallback"]),
+        (ConnectionError, False, ["shipped"]),
+        (NameError, True, ["shipped"]),
+    ],
+)
+def test_a_broad_clause_catches_the_failed_step_of_another_task(
+    start, error, has_fallback, expected
+):
+    app = App()
+    ledger = []
+    is_broken = True
+
+    def book(line: str) -> None:
+        ledger.append(line)
+
+    def ship() -> None:
+        if is_broken:
+            raise error
+        book("shipped")
+
+    @app.job
+    async def fulfil(flow: AsyncFlow) -> None:
+        flow.undo(book, "refunded")
+        try:
+            await start(flow, ship)
+        except Exception as caught:  # noqa: BLE001
+            failure = caught
+        else:
+            return
+        if not has_fallback:
+            raise failure
+        await flow.step(book, "fallback")
+
+    with Kit(app, check_flows=False, check_failures=False) as kit:
+        handle = fulfil.enqueue()
+        kit.advance(minutes=20)
+        is_broken = False
+        kit.advance(hours=1)
+        assert (handle.status().state, ledger) == (State.DONE, expected)

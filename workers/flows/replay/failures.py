@@ -96,6 +96,11 @@ def _is_intended(error: Exception, declared: Declaration, in_body: bool) -> bool
     return not _reports_lost_connection(link)
 
 
+def unwrap_failed_step(error: BaseException) -> BaseException:
+    """Return the `StepFailed` that an exception was raised `from`; otherwise the exception."""
+    return next((link for link in chain(error) if isinstance(link, StepFailed)), error)
+
+
 def is_unreachable(error: BaseException) -> bool:
     """Tell whether a failed connection has caused an error."""
     return _is_caused_by(error, (ConnectionError, socket.gaierror))

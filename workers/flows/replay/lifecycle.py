@@ -34,6 +34,7 @@ from coord.workers.flows.replay.failures import (
     has_any,
     leaves,
     origin_of,
+    unwrap_failed_step,
 )
 from coord.workers.flows.replay.first import First
 from coord.workers.flows.replay.loops import Loops
@@ -218,8 +219,10 @@ class Replay:
         is_last = attempt >= run.link.job.attempts_max and not isinstance(error, Snooze)
         is_hopeless = has_any(error, (NoRetry, *run.declared.no_retry_for))
         is_final = is_last or is_hopeless or self._is_recorded(error)
-        if run.find_suspending_error(error) is None:
+        if (suspending_error := run.find_suspending_error(error)) is None:
             return Exit.FAIL if is_final else Exit.RETRY
+        # Retries of the body would only read the step's failure again; a suspension repeats it.
+        is_final = is_final or self._is_recorded(unwrap_failed_step(suspending_error))
         return suspend_or_cancel if is_final or SUSPENDED in run.journal.records else Exit.RETRY
 
     def _is_recorded(self, error: BaseException) -> bool:

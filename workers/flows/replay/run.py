@@ -59,6 +59,7 @@ from coord.workers.flows.replay.failures import (
     kind_of,
     leaves,
     origin_of,
+    unwrap_failed_step,
 )
 from coord.workers.flows.replay.handlers import (
     Handlers,
@@ -362,13 +363,17 @@ class Run:
         if self.matcher.find(task_calls, call) is not None or self.gives_up:
             return
         handlers = self.find_handlers().since(trace)
-        is_failed_call = isinstance(error, StepFailed | JobFailed)
-        is_collected = self.find_mistake(error) is None and (
-            handlers.answer(error, self.declared.module) if is_failed_call else handlers.is_gathered
-        )
-        if not (is_collected or handlers.catch(classes, also_later=False)):
+        if not (self.is_answered(error, handlers) or handlers.catch(classes, also_later=False)):
             self.suspend_for_error(error, handlers=handlers)
             raise Suspended
+
+    def is_answered(self, error: BaseException, handlers: Handlers) -> bool:
+        """Tell whether a broad clause or `gather` may take an error that would suspend the job."""
+        if self.find_mistake(error) is not None:
+            return False
+        if isinstance(error, StepFailed | JobFailed):
+            return handlers.answer(error, self.declared.module)
+        return handlers.is_gathered
 
     def find_suspending_error(
         self, error: BaseException, *, in_body: bool = True
@@ -736,9 +741,10 @@ class Run:
         advice = "Deploy a fix, and the job continues"
         if not is_mistake:  # such as an outage of a service
             advice = f"To retry it now, run `coord job wake {job}`"
-        is_reopened = is_mistake and self._reopen_failed_step(error)
+        source = error if is_mistake else unwrap_failed_step(error)
+        is_reopened = self._reopen_failed_step(source, error, is_mistake=is_mistake)
         dead_job = ""
-        if (names := self.trail.records_of(error)) and not is_reopened:
+        if (names := self.trail.records_of(source)) and not is_reopened:
             advice = f"After a fix, `coord job retry {job}` makes that call again"
             if child := _get_dead_job_id(error):  # a retry only reads its outcome again
                 dead_job = "" if self.may_have_reacted(names) else child
@@ -758,7 +764,7 @@ class Run:
             cause_of(error),
             cause=cause,
             dead_job=dead_job,
-            ends_repeats=ends_repeats,
+            ends_repeats=ends_repeats or (is_reopened and not is_mistake),
         )
         if not is_reopened:
             self.blame(error)
@@ -770,17 +776,21 @@ class Run:
         calls = (name for name in names if records[name].kind is not Kind.ENDING)
         return UNDOING in records or any(has_task_continued(records, name) for name in calls)
 
-    def _reopen_failed_step(self, error: BaseException) -> bool:
-        """Let each replay try a step with a bug again, if no handler has acted on its failure.
+    def _reopen_failed_step(
+        self, source: BaseException, error: BaseException, *, is_mistake: bool
+    ) -> bool:
+        """Let a replay try a failed step again, if no handler has acted on its failure.
 
         The step was recorded as failed because the body might catch its error, but it has not.
+        `source` is the step's failure, and `error` is that or an exception that wraps it.
         """
         records = self.journal.records
-        names = self.trail.records_of(error) if isinstance(error, StepFailed) else ()
+        names = self.trail.records_of(source) if isinstance(source, StepFailed) else ()
         failed = records.get(names[0]) if names else None
         if (
             failed is None
             or failed.kind is not Kind.STEP
+            or not (is_mistake or _may_be_outage(failed))
             or UNDOING in records
             or self.trail.cleanups_after(error, "__context__")
             or has_task_continued(records, names[0])
@@ -910,6 +920,12 @@ class Run:
         paused_limit = next((wait.paused_limit for wait in waits if wait.paused_limit), "")
         snooze = Snooze(after=min(max(after_ms, 0), TIME_MS_MAX) / 1000, pause=paused_limit)
         self.outcome.sleep(wake_on, snooze)
+
+
+def _may_be_outage(failed: Record) -> bool:
+    """Tell whether a step that may be repeated has failed with an error that can end by itself."""
+    has_crashed = failed.error_kind == ChildProcessError.__name__
+    return failed.is_unintended and failed.attempts > 1 and not has_crashed
 
 
 def _get_dead_job_id(error: BaseException) -> str:
