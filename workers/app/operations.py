@@ -189,6 +189,11 @@ class StartPipeline(_Operation, frozen=True, kw_only=True, tag="start"):
     checked: tuple[str, ...] = ()
 
     @property
+    def decoded(self) -> Pipeline:
+        """The pipeline that it starts."""
+        return start.with_checked_stages(decode_pipeline(self.pipeline), self.checked)
+
+    @property
     @override
     def title(self) -> str:
         return f"the start of the pipeline {self.name!r}"
@@ -204,8 +209,9 @@ class StartPipeline(_Operation, frozen=True, kw_only=True, tag="start"):
 
     @override
     async def apply(self, job_space: JobSpace, row_id: str) -> str:
-        pipeline = start.with_checked_stages(decode_pipeline(self.pipeline), self.checked)
-        return await start.start(job_space, pipeline, self.once, hooked=self.hooked, info=self.info)
+        return await start.start(
+            job_space, self.decoded, self.once, hooked=self.hooked, info=self.info
+        )
 
 
 class SignalPipeline(_Operation, frozen=True, kw_only=True, tag="signal pipeline"):

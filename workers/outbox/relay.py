@@ -30,7 +30,6 @@ from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
 from coord.protocol.limits import MIB
 from coord.workers.doctor.relays import REPORT_S, RelayReport, write_report
 from coord.workers.functions.catalog import read_catalog
-from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.applying import apply_rows
@@ -49,7 +48,6 @@ from coord.workers.outbox.rows import (
     Outcome,
     Row,
     decode_any_row,
-    decode_row,
     is_exact,
     keys_of,
     short_hash,
@@ -542,8 +540,8 @@ class Relay:
             row if new_job is written else evolve(row, new=new_job, written_keys=keys_of(written))
         )
 
-    def _scan(self) -> Iterator[tuple[str, NewJob | None, str]]:
-        """Yield each row's ID and job, and why this relay would set it aside. Locks nothing."""
+    def _scan(self) -> Iterator[tuple[AnyRow, str]]:
+        """Yield each valid row, and why this relay would set it aside. Locks nothing."""
         last_id = ""
         while page := self._run_on_new_connection(
             partial(
@@ -551,8 +549,9 @@ class Relay:
             )
         ):
             for last_id, text in page:
-                row = self._decode_and_check(last_id, 0, text)
-                yield last_id, decode_row(text), row if isinstance(row, str) else ""
+                if (row := decode_any_row(last_id, 0, text)) is not None:
+                    checked = self._decode_and_check(last_id, 0, text)
+                    yield row, checked if isinstance(checked, str) else ""
 
     def _call_cluster[R](self, work: Callable[..., Awaitable[R]], *args: object) -> R:
         """Run a coroutine function that takes the job store first, and is safe to repeat.

@@ -5,10 +5,11 @@ from collections.abc import AsyncIterator, Callable, Collection, Container, Iter
 from itertools import product
 
 import click
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord.errors import CoordError
 from coord.workers.app.app import App
+from coord.workers.app.operations import SaveSchedule, SignalOrStart, StartPipeline
 from coord.workers.codecs.codec import Undecodable
 from coord.workers.declarations.store import ManifestStore
 from coord.workers.errors import BadArguments
@@ -21,9 +22,11 @@ from coord.workers.jobs.queries.listing import every_job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.relay import Relay
+from coord.workers.outbox.rows import AnyRow, Row
 from coord.workers.pipelines.run import StageState
 from coord.workers.pipelines.spec import Stage
 from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.schedule import Schedule
 
 # In the order in which jobs move, so that the scan does not miss one that moves meanwhile.
@@ -83,27 +86,28 @@ async def _check_schedules(store: JobStore, app: App, is_wanted: IsWanted) -> As
     for entry in await manifests.stored():
         if not isinstance(schedule := entry.value, Schedule) or entry.name in replaced:
             continue
-        if schedule.pipeline is not None:
-            for stage in schedule.pipeline.stages:
-                for work in _check_stage(app, "schedule", entry.name, stage, is_wanted):
-                    yield work
-        elif is_wanted(schedule.queue, schedule.job.name):
-            obstacle = _find_obstacle(app, schedule.queue, schedule.job)
-            yield Work("schedule", entry.name, schedule.job.name, obstacle)
+        for work in _check_schedule(app, "schedule", entry.name, schedule, is_wanted):
+            yield work
+
+
+def _check_schedule(
+    app: App, kind: str, owner: str, schedule: Schedule, is_wanted: IsWanted
+) -> Iterator[Work]:
+    if schedule.pipeline is not None:
+        for stage in schedule.pipeline.stages:
+            yield from _check_stage(app, kind, owner, stage, is_wanted)
+    elif is_wanted(schedule.queue, schedule.job.name):
+        obstacle = _find_obstacle(app, schedule.queue, schedule.job)
+        yield Work(kind, owner, schedule.job.name, obstacle)
 
 
 def _check_rows(app: App, is_wanted: IsWanted) -> Iterator[Work]:
     for outbox in app._outboxes:
         try:
             rows = [
-                Work(
-                    "outbox row",
-                    row_id,
-                    new.job.name,
-                    why or _find_obstacle(app, new.queue, new.job),
-                )
-                for row_id, new, why in Relay(outbox)._scan()
-                if new is not None and is_wanted(new.queue, new.job.name)
+                evolve(work, obstacle=why or work.obstacle)
+                for row, why in Relay(outbox)._scan()
+                for work in _check_row(app, row, is_wanted)
             ]
         except CoordError:
             raise
@@ -111,6 +115,19 @@ def _check_rows(app: App, is_wanted: IsWanted) -> Iterator[Work]:
             detail = f"cannot check the rows of the outbox {outbox._report_name}: {error}"
             raise click.ClickException(detail) from error
         yield from rows
+
+
+def _check_row(app: App, row: AnyRow, is_wanted: IsWanted) -> Iterator[Work]:
+    """Check the calls that a row would lead to. A plain signal has none."""
+    kind = "outbox row"
+    match row if isinstance(row, Row) else row.operation:
+        case Row(new=new) | SignalOrStart(new_job=new) if is_wanted(new.queue, new.job.name):
+            yield Work(kind, row.id, new.job.name, _find_obstacle(app, new.queue, new.job))
+        case StartPipeline() as start:
+            for stage in start.decoded.stages:
+                yield from _check_stage(app, kind, row.id, stage, is_wanted)
+        case SaveSchedule(schedule=encoded) if encoded and (schedule := decode_schedule(encoded)):
+            yield from _check_schedule(app, kind, row.id, schedule, is_wanted)
 
 
 def _check_stage(

@@ -23,7 +23,9 @@ from coord.workers import (
     Outbox,
     PipelineBuilder,
     State,
+    Unique,
 )
+from coord.workers.app.operations import signal_or_start
 from coord.workers.jobs.queries.lookup import FIND_JOBS
 
 pytestmark = pytest.mark.quick
@@ -356,6 +358,12 @@ def test_the_check_covers_jobs_schedules_stages_and_outbox_rows(
         Outbox(shop.app).create_table(connection)
         for to in ("dee", "eve"):
             Outbox(shop.app).add(connection, send.call(to))
+        Outbox(shop.app).start(connection, night.build())
+        Outbox(shop.app).schedule(connection, "evening", "0 20 * * *", send.call("fay"))
+        Outbox(shop.app).schedule(connection, "removed", None)
+        keyed = send.options(unique=Unique(key="gus", policy="keep")).call("gus")
+        signal = shop.app.wait(signal_or_start(shop.app, *shop.app._new_jobs([keyed]), "go"))
+        Outbox(shop.app)._write_operation(connection, signal)
         connection.commit()
 
     def check(function: Any, name: str = "mail") -> Any:
@@ -365,10 +373,10 @@ def test_the_check_covers_jobs_schedules_stages_and_outbox_rows(
         told = coord_command("job", "check", "-A", "checked_shop:other", "-w", "json")
         return told.exit_code, json.loads(told.stdout)
 
-    assert check(with_default) == (0, {"checked": 5, "outcomes": {"continues": 5}, "groups": []})
+    assert check(with_default) == (0, {"checked": 8, "outcomes": {"continues": 8}, "groups": []})
     for code, report in (check(with_renamed), check(mail, "post")):
         found = {(group["function"], group["kind"], group["count"]) for group in report["groups"]}
-        expected = {"job": 1, "schedule": 1, "stage": 1, "outbox row": 2}
+        expected = {"job": 1, "schedule": 1, "stage": 1, "outbox row": 5}
         assert (code, found) == (1, {("mail", *pair) for pair in expected.items()})
 
 
