@@ -135,6 +135,20 @@ def test_a_relay_does_not_overtake_another_that_has_an_earlier_related_row(shop)
 
 
 @pytest.mark.parametrize("shop", ["sqlite", "postgresql"], indirect=True)
+def test_a_job_that_is_set_aside_blocks_only_the_operations_of_its_transaction(shop):
+    unknown = App().job(name="of_the_next_release")(lambda: None)
+    with closing(shop.relay._connect()) as connection:
+        shop.outbox.add(connection, unknown.call())
+        shop.outbox.schedule(connection, "behind", "0 3 * * *", shop.ship.call(1))
+        connection.commit()
+        assert shop.relay.run_once() == 0
+        shop.outbox.schedule(connection, "unrelated", "0 3 * * *", shop.ship.call(1))
+        connection.commit()
+    assert shop.relay.run_once() == 1
+    assert [each.schedule.name for each in shop.app.schedules.list()] == ["unrelated"]
+
+
+@pytest.mark.parametrize("shop", ["sqlite", "postgresql"], indirect=True)
 def test_an_async_application_needs_no_second_driver(shop):
     url = shop.by("aiosqlite" if shop.url.startswith("sqlite") else "asyncpg")
 

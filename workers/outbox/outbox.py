@@ -641,9 +641,9 @@ class Outbox:
     ) -> tuple[str, Sequence[object]]:
         """Return the statement and values that insert a row; by default, at the database's time."""
         dialect = dialect_of(connection)
-        if time_us or dialect == "sqlite":
-            return self.table.insert, (row_id, time_us or time.time_ns() // 1000, text)
-        return self.table.insert_now(dialect), (row_id, text)
+        if dialect == "sqlite":
+            time_us = time_us or time.time_ns() // 1000
+        return self.table.add(dialect, row_id, text, time_us)
 
     @contextmanager
     def _explaining_missing_table(self, connection: Any) -> Iterator[None]:

@@ -179,12 +179,37 @@ class Table:
 
     @property
     def insert(self) -> str:
-        """The statement that inserts a row; it takes the ID, the time and the job."""
+        """The statement that inserts a row as it is; it takes the ID, the time and the job."""
         return f"INSERT INTO {self.name} (id, created_us, job) VALUES (?, ?, ?)"
 
-    def insert_now(self, dialect: str) -> str:
-        """Return `insert` with the time of a database server; it takes the ID and the job."""
-        return f"INSERT INTO {self.name} (id, created_us, job) VALUES (?, {_NOW_US[dialect]}, ?)"
+    def add(self, dialect: str, row_id: str, text: str, time_us: int = 0) -> Statement:
+        """Return the statement that inserts a row; by default, at the database server's time."""
+        time = "?" if time_us else _NOW_US[dialect]
+        job, parts = self._with_exact_transaction(dialect, text)
+        statement = f"INSERT INTO {self.name} (id, created_us, job) VALUES (?, {time}, {job})"
+        return statement, [row_id, *filter(None, [time_us]), *parts]
+
+    def _with_exact_transaction(self, dialect: str, text: str) -> Statement:
+        """Return the expression for a row's text, in which the database identifies the transaction.
+
+        This replaces the ID of a whole connection; see `transactions`.
+        """
+        head = _HEAD.match(text)
+        if head is None or is_exact(head[1]) or dialect == "mysql":
+            return "?", [text]
+        before, after = text[: head.start(1)], text[head.end(1) :]
+        if dialect == "postgresql":
+            number = f"LPAD(TO_HEX(txid_current()), {_HASH_CHARS - 1}, '0')"
+            return f"? || {number} || ?", [before + EXACT_TRANSACTION, after]
+        # SQLite has one writer, so an earlier row of this transaction would be the last row.
+        writer = EXACT_TRANSACTION + head[1][1 : _HASH_CHARS // 2]
+        same = (
+            f"SELECT {_TRANSACTION_TEXT} FROM {self.name}"
+            f" WHERE rowid = (SELECT MAX(rowid) FROM {self.name})"
+            f" AND retry_us = 0 AND SUBSTR({_TRANSACTION_TEXT}, 1, {len(writer)}) = ?"
+        )
+        new = f"? || LOWER(HEX(RANDOMBLOB({_HASH_CHARS // 4})))"
+        return f"? || COALESCE(({same}), {new}) || ?", [before, writer, writer, after]
 
     def take(self, dialect: str, limit: int) -> str:
         """Return the statement that locks and sizes the oldest rows; it takes time and space."""

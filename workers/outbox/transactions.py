@@ -1,7 +1,12 @@
 """Tells which rows belong to one transaction, so that relays can keep the order of their calls.
 
-Django and SQLAlchemy show where a transaction begins. A plain driver does not, so all rows of its
-connection count as one transaction, and the ID says so.
+Django and SQLAlchemy show where a transaction begins. A plain driver does not, so its rows get the ID
+of their connection, which `Table.add` lets the database refine:
+
+- PostgreSQL has an ID for each transaction.
+- On SQLite, a transaction is known to have ended once a relay has handled its rows, or another
+  connection has added one. Until then, the next transaction of its connection shares its ID.
+- MySQL does not tell, so all rows of the connection count as one transaction, and the ID says so.
 """
 
 import os

@@ -31,7 +31,6 @@ from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.outbox import applying
 from coord.workers.outbox import relay as relay_module
 from coord.workers.outbox.rows import decode_any_row, encode_operation, encode_row
-from coord.workers.outbox.transactions import transaction_of
 
 GOLDEN = Path(__file__).parents[2] / "golden/outbox-operations-level-9.json"
 
@@ -205,14 +204,13 @@ def test_a_refused_change_of_a_schedule_does_not_block_its_correction(shop):
 
 
 def test_a_pipeline_waits_for_a_job_of_its_transaction_that_a_quota_holds_back(shop):
-    transaction_of(shop.db).id = "t" + 15 * "0"  # as Django and SQLAlchemy identify it
     shop.app.jobs.pause("rows")
     shop.app.quotas.set("queue.rows", Quota(max_jobs=1))
     shop.load.enqueue(0)
     shop.kit.advance(seconds=10)
     shop.outbox.add(shop.db, shop.load.call(1))
     shop.outbox.start(shop.db, shop.pipeline(Drained("rows")))
-    transaction_of(shop.db).id = "t" + 15 * "1"
+    assert shop.commit_and_relay() == 0
     shop.outbox.schedule(shop.db, "unrelated", "0 3 1 1 *", shop.report)
     assert shop.commit_and_relay() == 1
     shop.app.jobs.resume("rows")
