@@ -107,6 +107,7 @@ async def apply_rows(
     store: JobStore,
     rows: Sequence[AnyRow],
     rejected: Mapping[str, str] = frozendict(),
+    found: set[str] | None = None,
     *,
     kept_ms: int = ROW_KEPT_MS_MAX,
 ) -> dict[str, Outcome]:
@@ -116,6 +117,7 @@ async def apply_rows(
         store: the jobs of the space.
         rows: the rows, oldest first.
         rejected: the rows that must not be applied, with the reason.
+        found: this call adds the IDs of the job rows that already had a receipt.
         kept_ms: how long to keep the receipts.
 
     Raises:
@@ -135,7 +137,7 @@ async def apply_rows(
                 if not (is_applied(outcome) or isinstance(outcome, FinalRefusal)):
                     held.add(row)
         if jobs:
-            outcomes |= await enqueue_rows(store, jobs, kept_ms=kept_ms)
+            outcomes |= await enqueue_rows(store, jobs, kept_ms=kept_ms, found=found)
         for row in jobs:
             if not is_applied(outcomes.get(row.id)):
                 held.add(row)

@@ -49,6 +49,7 @@ async def enqueue_rows(
     is_ahead: bool = False,
     kept_ms: int = ROW_KEPT_MS_MAX,
     full: dict[str, str] | None = None,
+    found: set[str] | None = None,
 ) -> dict[str, JobId | str]:
     """Enqueue the rows that have no receipt, in order; return their jobs, or why they have none.
 
@@ -62,13 +63,15 @@ async def enqueue_rows(
         kept_ms: how long to keep the receipts.
         full: the queues that a quota has refused, with the reason. This call adds to it. After a
             batch has failed, the rows of these queues are not tried again.
+        found: this call adds the IDs of the rows that already had a receipt.
 
     Raises:
         CoordError: some may have been enqueued; the call can be repeated.
     """
     full = {} if full is None else full
+    found = set() if found is None else found
     return await store.job_space.leases.retrying(
-        lambda: _enqueue_missing(store, rows, kept_ms, full, is_ahead=is_ahead)
+        lambda: _enqueue_missing(store, rows, kept_ms, full, found, is_ahead=is_ahead)
     )
 
 
@@ -77,11 +80,16 @@ async def _enqueue_missing(
     rows: Sequence[Row],
     kept_ms: int,
     full_queues: dict[str, str],
+    found_ids: set[str],
     *,
     is_ahead: bool,
 ) -> dict[str, JobId | str]:
     """Enqueue the rows without a receipt. If that is rejected, bisect to isolate bad rows."""
-    outcomes: dict[str, JobId | str] = dict(await receipts_of(store, [row.id for row in rows]))
+    outcomes: dict[str, JobId | str] = {}
+    # A row that its writer has just committed rarely has a receipt. If it has, its guard fails.
+    if not (is_ahead and len(rows) == 1 and not rows[0].keys):
+        outcomes |= await receipts_of(store, [row.id for row in rows])
+    found_ids.update(outcomes)
     missing = [row for row in rows if row.id not in outcomes]
     if not missing:
         return outcomes
@@ -108,7 +116,7 @@ async def _enqueue_missing(
             else:
                 unblocked_rows.append(row)
         outcomes |= await _enqueue_missing(
-            store, unblocked_rows, kept_ms, full_queues, is_ahead=is_ahead
+            store, unblocked_rows, kept_ms, full_queues, found_ids, is_ahead=is_ahead
         )
         blocked_keys.update(
             *(row.keys for row in unblocked_rows if not isinstance(outcomes.get(row.id), JobId))

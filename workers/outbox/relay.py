@@ -143,6 +143,10 @@ class Relay:
         self._has_warned_of_other_spaces = False
         self._contended_ids: set[str] = set()
         """The rows of the last batch that waited for another relay."""
+        self._ahead_ids: set[str] = set()
+        """The rows of the last batch that had been enqueued before."""
+        self._taken_count = 0
+        """How many rows were due for the last batch, up to BATCH_ROWS."""
         self._published_names: set[str] = set()
         """The job functions of the space's workers, as last read."""
         self._connection: TimedConnection | None = None
@@ -358,7 +362,10 @@ class Relay:
                 self._call_cluster(shorten_receipts, jobs, self._receipts_ms)
             except CoordError as error:
                 log.warning("%d receipts are kept longer than needed: %s", len(jobs), error)
-        return jobs is not None and not self._contended_ids
+        # If writers enqueue their own rows, nobody waits for the relay. It then saves work by
+        # deleting the rows of a whole interval together.
+        has_only_deleted = jobs and len(self._ahead_ids) == self._taken_count < BATCH_ROWS
+        return jobs is not None and not self._contended_ids and not has_only_deleted
 
     def _enqueue_and_delete(
         self, connection: TimedConnection, retry_ids: Sequence[str]
@@ -384,7 +391,8 @@ class Relay:
             for row_id, name in functions.items()
             if name in unknown_names
         }
-        return await apply_rows(store, rows, rejected)
+        self._ahead_ids = set()
+        return await apply_rows(store, rows, rejected, self._ahead_ids)
 
     def _take(
         self, connection: TimedConnection, retry_ids: Sequence[str] = ()
@@ -401,6 +409,7 @@ class Relay:
         if retry_ids:
             connection.execute_all(partial(table.postpone, ids=retry_ids, retry_us=0))
         sizes = self._lock_oldest_rows(connection, dialect, now_us)
+        self._taken_count = len(sizes)
         # Take rows until they add up to BATCH_BYTES, but always at least one.
         offsets = accumulate((size for _, size in sizes), initial=0)
         ids = [

@@ -502,3 +502,25 @@ def test_a_lasting_error_is_logged_once_although_sqlalchemy_adds_the_time(url, m
     relay.run()
     assert reports == ["OperationalError"] * 3
     assert caplog.text.count("no such table") == 1
+
+
+@pytest.mark.parametrize(("is_ahead", "relayed"), [(True, 1), (False, 2)])
+def test_a_relay_polls_again_immediately_unless_it_has_only_deleted(
+    kit, db, url, monkeypatch, is_ahead, relayed
+):
+    first = outbox.add(db, ship.call(1))
+    db.commit()
+    if is_ahead:
+        assert first.enqueue().id == first.enqueue().id
+    relay = Relay(outbox, url)
+    relay_batch = relay._relay_batch
+
+    def while_a_writer_commits():
+        monkeypatch.undo()
+        continues = relay_batch()
+        outbox.add(db, ship.call(2))
+        db.commit()
+        return continues
+
+    monkeypatch.setattr(relay, "_relay_batch", while_a_writer_commits)
+    assert (relay.run_once(), relay.run_once(), orders(kit)) == (relayed, 2 - relayed, [1, 2])
