@@ -10,6 +10,7 @@ from django.core import mail
 from django.core.signals import request_finished
 from django.db import connections, transaction
 
+from coord.client.concurrency.tasks import unless
 from coord.client.retrying import until_answered
 from coord.django.rollbacks import unless_undone
 from coord.errors import CoordError, Refused
@@ -21,8 +22,9 @@ from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.jobs.calls.checks import check_job
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import DAY_MS, JobId
-from coord.workers.jobs.operations.ids import is_row_id
-from coord.workers.outbox.applying import apply_operation
+from coord.workers.jobs.operations.ids import is_row_id, wait_for_row_job
+from coord.workers.outbox.applying import applied_rows, apply_operation
+from coord.workers.outbox.outbox import RELAY_WAIT_MS
 from coord.workers.outbox.receipts import enqueue_rows, lookup_ms
 from coord.workers.outbox.rows import OperationRow, Row, is_applied
 lazy from coord.workers.app.operations import Operation, SignalJob
@@ -101,14 +103,24 @@ def enqueue_at_commit(
     on_commit(app, lambda: app.wait(work()), using)
 
 
-def apply_at_commit(app: App, operation: Operation, row_id: str, using: str) -> None:
+def apply_at_commit(
+    app: App, operation: Operation, row_id: str, using: str, find_earlier_row: Callable[[], str]
+) -> None:
     """Apply an operation after the commit, waiting for the cluster if it has failed meanwhile.
 
+    `find_earlier_row` returns the ID of a row of the outbox that must take effect first, or "".
     A refusal is logged. Raising it would keep Django from running the remaining callbacks.
     """
     row = OperationRow(row_id, _LATEST_US, operation)
 
-    async def apply() -> None:
+    async def apply(earlier_id: str) -> None:
+        if earlier_id and not await _wait_for_relay(app, earlier_id):
+            log.warning(
+                "%s no longer waits for the outbox row %s of its transaction; see `coord outbox "
+                "status`",
+                operation.title,
+                earlier_id,
+            )
         if isinstance(operation, SignalJob) and is_row_id(operation.job):
             with suppress(UnknownJob):  # this only gives the relay time; the refusal follows
                 await resolve_id(app, operation.job, needs_job=True)
@@ -120,4 +132,19 @@ def apply_at_commit(app: App, operation: Operation, row_id: str, using: str) -> 
     def log_outage(error: CoordError) -> None:
         log.warning("%s is lost if this process ends during the outage: %s", operation.title, error)
 
-    on_commit(app, lambda: app.wait(until_answered(apply, log_outage)), using)
+    def committed() -> None:
+        # The test kit relays rows before it runs anything, and must not run jobs at a commit.
+        earlier_id = "" if app._is_borrowed else find_earlier_row()
+        app.wait(until_answered(partial(apply, earlier_id), log_outage))
+
+    on_commit(app, committed, using)
+
+
+async def _wait_for_relay(app: App, row_id: str) -> bool:
+    """Wait until a row has been applied; return False after RELAY_WAIT_MS."""
+    store = await app.store()
+    if await applied_rows(store, [row_id]):  # this raises during an outage, which must not count
+        return True
+    timer = store.job_space.timer
+    deadline = timer.until(timer.now_unix_ms() + RELAY_WAIT_MS)
+    return await unless(deadline, wait_for_row_job(store.job_space, row_id), None) is not None

@@ -2,12 +2,13 @@
 
 import uuid
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, cast
 
 from django.db import connections, transaction
 
 from coord.django.commits import apply_at_commit, enqueue_at_commit, is_forbidden, open_transaction
-from coord.django.shortcut import end_batch, take_shortcut
+from coord.django.shortcut import end_batch, pop_last_left_row, take_shortcut
 from coord.workers.app.app import App
 from coord.workers.app.django_setup import BuildOperation
 from coord.workers.app.job_lookup import RowHandle
@@ -19,6 +20,7 @@ from coord.workers.jobs.queries.uncommitted import note_uncommitted
 from coord.workers.outbox.applying import LevelNotReached, check_operation
 from coord.workers.outbox.outbox import Outbox
 from coord.workers.outbox.restrictions import operation_refusal
+from coord.workers.outbox.transactions import transaction_of
 
 
 def choose_database(mode: str, aliases: Sequence[str], calls: Sequence[Call[Any]]) -> str | None:
@@ -75,7 +77,9 @@ def defer_to_commit(app: App, build: BuildOperation, mode: str, using: str) -> s
         return ""
     else:
         end_batch(using)
-        apply_at_commit(app, operation, row_id, using)
+        transaction_id = transaction_of(connections[using]).id
+        find_earlier_row = partial(pop_last_left_row, app, using, transaction_id)
+        apply_at_commit(app, operation, row_id, using, find_earlier_row)
     _refuse_waits(using, row_id, operation.target)
     return row_id
 

@@ -89,6 +89,13 @@ def end_batch(using: str) -> None:
     _batches.pop(connections[using], None)
 
 
+def pop_last_left_row(app: App, using: str, transaction_id: str) -> str:
+    """Return the ID of the last row that a commit has left to the relay, only once; or ""."""
+    connection = connections[using]
+    is_same = _left_to_relay.get(connection) == (app, transaction_id)
+    return _last_left_ids.pop(connection, "") if is_same else ""
+
+
 @frozen
 class _Committed:
     """What a commit contains.
@@ -150,6 +157,7 @@ class _Batch:
                 outcomes = app.wait(_breakers.setdefault(app, _Breaker()).send(app, committed))
         if any(row.id not in outcomes for row in in_order):
             _left_to_relay[connection] = app, in_order[-1].transaction
+            _last_left_ids[connection] = in_order[-1].id
         return outcomes
 
     def _find_earlier_rows(self, rows: Sequence[AnyRow]) -> list[str]:
@@ -247,4 +255,5 @@ class _Breaker:
 _batches: WeakKeyDictionary[Any, _Batch] = WeakKeyDictionary()
 _left_to_relay: WeakKeyDictionary[Any, tuple[App, str]] = WeakKeyDictionary()
 """For each connection, the last transaction that had a row which only the relay could apply."""
+_last_left_ids: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
 _breakers: WeakKeyDictionary[App, _Breaker] = WeakKeyDictionary()

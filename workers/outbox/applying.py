@@ -168,6 +168,8 @@ async def apply_operation(
             or not await job_space.levels.is_reached(NEWEST_LEVEL)
         )
         reason = f"{operation.title} was refused: {error}"
+        if error.code is ErrorCode.PERMISSION_DENIED:
+            reason += "; grant the relay's user a role that allows it (`operator` for schedules)"
         return reason if may_succeed_later else FinalRefusal(reason)
 
 

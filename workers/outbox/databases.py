@@ -119,11 +119,15 @@ def dialect_of(connection: Any) -> str:
 
 
 def resolve_connection(connection: Any, table: str) -> Any:
-    """Return a SQLAlchemy session's connection for `table`; pass a connection through.
+    """Return the connection behind a SQLAlchemy session or Django's proxy; pass any other through.
 
     Raises:
         Misuse: the session has several databases, and does not tell which one has the table.
     """
+    if library_of(connection) == "django":
+        django_db = importlib.import_module("django.db")
+        is_proxy = connection is django_db.connection  # for the connection of the current thread
+        return django_db.connections[connection.alias] if is_proxy else connection
     if not _is_session(connection):
         return connection
     return connection.connection(bind_arguments=_choose_bind_arguments(connection, table))

@@ -1,7 +1,7 @@
 """Tells which rows belong to one transaction, so that relays can keep the order of their calls.
 
-Django and SQLAlchemy show where a transaction begins. A plain driver does not, so its rows get the ID
-of their connection, which `Table.add` lets the database refine:
+Django and SQLAlchemy show where a transaction begins. A plain driver does not, so its rows get
+the ID of their connection, which `Table.add` lets the database refine:
 
 - PostgreSQL has an ID for each transaction.
 - On SQLite, a transaction is known to have ended once a relay has handled its rows, or another

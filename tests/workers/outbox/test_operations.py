@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coord.errors import MaybeDone, Misuse, Refused, Unavailable
+from coord.errors import ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.workers import (
     App,
     Approval,
@@ -201,6 +201,19 @@ def test_a_refused_change_of_a_schedule_does_not_block_its_correction(shop):
     shop.outbox.schedule(shop.db, "remind", "0 3 * * *", shop.report)
     assert shop.commit_and_relay() == 1
     assert len(shop.reasons()) == 1
+
+
+def test_a_schedule_that_the_relay_may_not_save_waits_for_the_role(shop, monkeypatch):
+    async def denied(*_):
+        raise Refused("permission denied", ErrorCode.PERMISSION_DENIED)
+
+    shop.outbox.schedule(shop.db, "sync", "0 3 * * *", shop.report)
+    with monkeypatch.context() as patch:
+        patch.setattr(operations.SaveSchedule, "apply", denied)
+        assert shop.commit_and_relay() == 0
+    assert "`operator` for schedules" in shop.reasons()[0]
+    shop.relay._retry_postponed()
+    assert (shop.reasons(), shop.app.schedules.find("sync").schedule.name) == ([], "sync")
 
 
 def test_a_pipeline_waits_for_a_job_of_its_transaction_that_a_quota_holds_back(shop):

@@ -1,19 +1,21 @@
 """Pipeline starts and signals within `atomic`, and a plain `App` that finds its relay."""
 
+import asyncio
 from datetime import date
 from unittest import mock
 
 from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.db import connection, transaction
-from django.test import TransactionTestCase
+from django.test import TestCase, TransactionTestCase
 from shop.cases import with_options
 
 from coord import Misuse, Refused, Unavailable
-from coord.django import get_app, other_apps
+from coord.django import commits, get_app, other_apps
 from coord.django.models import OutboxRow
 from coord.workers import App, Flow, Gate, Kit, Outbox, PipelineBuilder, Relay, Signal, Unique
 from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.pipelines.store import PipelineStore
 
 
 class Outboxed(TransactionTestCase):
@@ -111,6 +113,20 @@ class AlongsideOlderWorkers(Outboxed):
         self.enterContext(mock.patch.object(FormatLevel, "is_reached", is_at_most_8))
 
 
+class ScheduleInForm(TestCase):
+    def test_the_kit_relays_a_row_of_the_default_connection(self):
+        self.enterContext(with_options(enqueue="outbox", space=f"{self.id()}/"))
+        app, ran = get_app(), []
+        sync = app.job(name="sync")(lambda: ran.append("sync"))
+        with Kit(app) as kit:
+            for line, is_undone in ("0 3 * * *", False), (None, True):
+                with transaction.atomic():
+                    Outbox(app).schedule(connection, "sync", line, sync)
+                    transaction.set_rollback(is_undone)
+            kit.advance(days=1)
+        assert ran == ["sync"]
+
+
 class WithoutKit(TransactionTestCase):
     databases = frozenset({"default", "b"})
 
@@ -126,6 +142,30 @@ class WithoutKit(TransactionTestCase):
             client = app.wait(app.store()).client
             assert app.wait(client.get(app.places.signals, prefix=True)).kvs == ()
             assert Relay(Outbox(app), "django:default").run_once() == 2
+
+    def test_a_pipeline_of_a_strict_app_waits_for_the_jobs_that_are_left_to_the_relay(self):
+        space = f"{settings.SCRATCH.name}.strict/"
+        with with_options(enqueue="outbox", strict=True, space=space):
+            app = get_app()
+            load = app.job(name="load", order="rows")(lambda: None)
+            builder = PipelineBuilder("summary")
+            builder.stage(app.job(name="report")(lambda: None), gate=Signal("go"))()
+            wait_for_row_job = commits.wait_for_row_job
+
+            async def while_the_relay_runs(*given):
+                assert await PipelineStore(given[0]).list() == []
+                await asyncio.to_thread(Relay(Outbox(app), "django:default").run_once)
+                return await wait_for_row_job(*given)
+
+            with (
+                mock.patch.object(commits, "wait_for_row_job", while_the_relay_runs),
+                self.assertNoLogs("coord.django"),
+                transaction.atomic(),
+            ):
+                job = load.enqueue()
+                app.pipelines.start(builder.build())
+            assert Outbox(app).find(job.id) is not None
+            assert len(app.pipelines.list()) == 1
 
     def test_a_plain_app_uses_the_outbox_once_its_relay_has_reported_on_the_database(self):
         app = self.enterContext(App(space=f"{settings.SCRATCH.name}.plain/"))
