@@ -79,7 +79,12 @@ async def reasons_of(job_space: JobSpace, status: JobStatus) -> AsyncIterator[Re
         )
         return
     if status.state is State.LATER and status.job is not None:
-        if await is_pending(job_space.client, job_space.places, status.id, status.job):
+        is_awaiting_policy = False
+        with if_permitted():  # a role for some queues cannot read the index of spawned jobs
+            is_awaiting_policy = await is_pending(
+                job_space.client, job_space.places, status.id, status.job
+            )
+        if is_awaiting_policy:
             yield Reason("spawn", "it waits for the steward to apply the policy of its unique key")
             return
         yield await _explain_suspension(job_space, status.id, status.job) or _explain_delay(
