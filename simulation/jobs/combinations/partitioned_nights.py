@@ -251,7 +251,10 @@ class _Story(SeededStory):
     def _operate(self, diligence: float) -> bool:
         """Deal with some unfinished nights; return whether there were any."""
         nights = self._unfinished_nights()
+        is_turn_held = any(not run._lacks_turn for _, _, run in nights)
         for day, pipeline, run in nights:
+            if run._lacks_turn and is_turn_held and self._is_complete(day):
+                continue  # it gave up its turn for a dead upload, and another night has it now
             scan = run.stages["scan"].state
             if scan is StageState.WAITING and self._is_complete(day):
                 raise Violation(f"{day} is waiting, although it has {self._files[day]}")
