@@ -398,7 +398,8 @@ def test_examples_run_on_a_worker(lines, member, shell):
         "from coord.workers import App\napp = App()\napp.job(name='rest')(lambda: 0)"
     )
     start = ["worker", "start", "-A", "idle:app", "-c1", "--name", "box-4711"]
-    worker = subprocess.Popen([sys.executable, "-m", "coord.cli", *start])
+    environment = os.environ | {"PWD": os.getcwd()}  # as a shell sets it; a reload needs it
+    worker = subprocess.Popen([sys.executable, "-m", "coord.cli", *start], env=environment)
     try:
         until(lambda: "box-4711" in shell("worker list"), "no worker")
         shell(*lines)

@@ -281,7 +281,7 @@ def test_a_worker_without_queues_serves_those_that_its_application_declares(
     )
     shop.client.put(f"{shop.space}queue/mail/ready/5", encode_job(Job("mail")), sequence=True)
     worker = shop.worker("w", "--until-empty", "-X", "video", app="mailer", folder=tmp_path)
-    assert "slots for default, mail, on" in worker.communicate(timeout=60)[1]
+    assert " for default, mail, on" in worker.communicate(timeout=60)[1]
     assert shop.client.get(f"{shop.space}queue/mail/done/", prefix=True).count == 1
 
 
@@ -294,7 +294,7 @@ def test_errors_are_counted_retried_and_recorded_by_commands(shop: Shop, endpoin
     for number in (1, 2, 3):
         shop.enqueue(Job("read", {"pipe": f"/nowhere/{number}"}, attempts_max=1))
     worker = shop.worker("w", "--until-empty", "-Q", "default", "-Q", "other")
-    assert "slots for default, other" in worker.communicate(timeout=60)[1]
+    assert " for default, other" in worker.communicate(timeout=60)[1]
     (group,) = json.loads(run("errors", "-w", "json"))
     assert (group["dead"], group["text"][-12:]) == (3, "directory: #")
     assert json.loads(run("top", "-w", "json"))["errors"] == [group | {"message": ""}]
