@@ -16,7 +16,7 @@ from typing import NoReturn
 from attrs import define, field
 
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
-from coord.workers.jobs.fields.headers import SCHEDULE_RULE
+from coord.workers.jobs.fields.headers import SCHEDULE_RULE, STAGE_KEY
 from coord.workers.jobs.fields.limit_names import rule_names
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, decode_outcome
 from coord.workers.jobs.keys import Places, unique_of
@@ -290,7 +290,7 @@ class JobRules:
         return run is not None and run.cause == "backfill" and job_key.of == unique_of(run.schedule)
 
     def _borrows_from_ended_job(self, job_key: JobKey) -> bool:
-        """Tell whether a scheduled job has its function's key within the window of an ended job."""
+        """Tell whether a schedule's or stage's job has its key in the window of an ended job."""
         job = self.jobs[job_key.job].job
         other_states = [
             self.jobs[job_id].state
@@ -298,7 +298,8 @@ class JobRules:
             for other in job_keys.values()
             if job_id != job_key.job and (other.kind, other.of) == (Kind.UNIQUE, job_key.of)
         ]
-        is_borrowed = SCHEDULE_RULE in job.headers and job.unique != job_key.of
+        may_borrow = SCHEDULE_RULE in job.headers or STAGE_KEY in job.headers
+        is_borrowed = may_borrow and job.unique != job_key.of
         return is_borrowed and all(state is Gone.GONE or state in ENDED for state in other_states)
 
     def _check_shared(self, job_keys: list[JobKey]) -> None:

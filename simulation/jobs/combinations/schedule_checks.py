@@ -74,6 +74,8 @@ class ScheduleLog:
         """The revision at which a run has succeeded although it was asked to stop."""
         self._resumed: dict[str, int] = {}
         """The latest revision at which each pipeline was retried after it had ended."""
+        self._without_turn: set[str] = set()
+        """Replaced pipelines that gave up their turn while they had no unfinished job."""
 
     def read(self) -> ScheduleLog:
         """Check each revision of the log."""
@@ -110,6 +112,8 @@ class ScheduleLog:
                 self._outcomes[key] = changed[key]
             elif key.startswith(_KEYS.deadlines) and key.endswith(f"/{name}".encode()):
                 self._change_deadline(key, changed[key], _KEYS.missed_deadline(name) in changed)
+            elif key.startswith(PLACES.schedule_unique(name)):
+                self._note_turn(key.rpartition(b"/")[2].decode(), event.kind is EventKind.PUT)
             elif key.startswith(PipelinePlaces(PLACES).ended) and not changed[key]:
                 pipeline_id = key.rpartition(b"/")[2].decode()
                 self._resumed[pipeline_id] = self._revision
@@ -178,11 +182,18 @@ class ScheduleLog:
         stays = (trace.at(self._revision) for trace in self._jobs(run))
         return is_replaced and not any(stay and stay.is_open for stay in stays)
 
+    def _note_turn(self, run_id: str, has_turn: bool) -> None:
+        if has_turn:
+            self._without_turn.discard(run_id)
+        elif any(run.id == run_id and self._has_given_way(run) for run in self._blocking()):
+            self._without_turn.add(run_id)
+
     def _check_retry(self, pipeline: str) -> None:
         traces = self._record.history.traces.values()
         if any(trace.replayed(self._revision) == self._revision for trace in traces):
             return  # the retry of a single job is exempt from the overlap policy
-        blocking = self._blocking()
+        # A replaced pipeline that has given up its turn may still run its cleanup stages.
+        blocking = [run for run in self._blocking() if run.id not in self._without_turn]
         if len(blocking) > 1 and any(run.id == pipeline for run in blocking):
             raise Violation(f"the retry of {pipeline} overlaps: {blocking}")
 
