@@ -96,7 +96,8 @@ SCENARIOS = (
     Scenario("failing, one attempt", 2, 20, 1, (), 28, 0, 1, failing_jobs=12, dead_max=12),
     Scenario("half fail", 3, 120, 1, (), 3, 0, attempts_max=20, failure_rate=0.5),
     Scenario("deployment", 2, 16, 12, ((3, FaultAction.DEPLOY), (13, FaultAction.DEPLOY)), 4, 58),
-    Scenario("poison", 2, 120, 2, (), 16, 9, attempts_max=1, has_poison=True, dead_max=7),
+    # Depending on the seed, this costs either 11.8 or 16.6 idle seconds.
+    Scenario("poison", 2, 120, 2, (), 17, 9, attempts_max=1, has_poison=True, dead_max=7),
 )
 
 
