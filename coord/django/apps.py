@@ -19,7 +19,6 @@ from coord.django.databases import (
     prepare_sqlite,
 )
 from coord.errors import Misuse
-lazy from coord.django.backend import coord_backends
 
 
 class CoordConfig(AppConfig):  # type: ignore[misc]
@@ -45,6 +44,8 @@ class CoordConfig(AppConfig):  # type: ignore[misc]
 
 def check_tables(databases: Sequence[str] | None = None, **_: Any) -> Iterator[Any]:
     """Yield an error for each of these databases that lacks the table for a backend's outbox."""
+    from coord.django.backend import coord_backends
+
     if not databases or is_migrating():
         return
     needed: set[str] = set()
@@ -57,6 +58,8 @@ def check_tables(databases: Sequence[str] | None = None, **_: Any) -> Iterator[A
 
 def check_deployment(**_: Any) -> Iterator[Any]:
     """Yield the settings with which a crash loses tasks."""
+    from coord.django.backend import coord_backends
+
     for backend in coord_backends():
         if backend.options.get("enqueue") == "on_commit":
             yield checks.Warning(

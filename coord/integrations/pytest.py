@@ -10,18 +10,18 @@ from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
-from typing import Any, cast
-lazy from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
 from coord.process import under_test
-lazy from coord.testing.local import LocalCluster
-lazy from coord.workers.app.app import App
-lazy from coord.workers.app.connections import Connections
-lazy from coord.workers.app.load import load_app
-lazy from coord.workers.jobs.store import JobStore
-lazy from coord.workers.testing.kit import Kit
+
+if TYPE_CHECKING:
+    from coord.testing.local import LocalCluster
+    from coord.workers.app.app import App
+    from coord.workers.app.connections import Connections
+    from coord.workers.jobs.store import JobStore
+    from coord.workers.testing.kit import Kit
 
 _MARKER = "coord_cluster"
 _REFUSAL = f"this test uses a real cluster; give it the fixture `kit`, or the marker {_MARKER}"
@@ -61,8 +61,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.fixture
-def coord_app(pytestconfig: pytest.Config) -> App:
+def coord_app(pytestconfig: pytest.Config) -> "App":
     """Return the application that the setting `coord_app` names; override it to give another."""
+    from coord.workers.app.load import load_app
+
     if not pytestconfig.getini("coord_app"):
         pytest.fail('set the App in your pytest configuration: coord_app = "shop.jobs:app"', False)
     # This import may create the Flask application of production, after a fixture has made its own.
@@ -73,8 +75,12 @@ def coord_app(pytestconfig: pytest.Config) -> App:
 
 
 @pytest.fixture
-def kit(coord_app: App, request: pytest.FixtureRequest) -> Iterator[Kit]:
+def kit(coord_app: "App", request: pytest.FixtureRequest) -> Iterator["Kit"]:
     """Run the jobs of the application in the test's process, on a clock that starts now."""
+    from datetime import UTC, datetime
+
+    from coord.workers.testing.kit import Kit
+
     with Kit(
         coord_app, start=datetime.now(UTC).isoformat(), eager=request.config.getini("coord_eager")
     ) as entered:
@@ -83,7 +89,7 @@ def kit(coord_app: App, request: pytest.FixtureRequest) -> Iterator[Kit]:
         del request.node.stash[_KIT]
 
 
-def _guard(config: pytest.Config) -> _Guard:
+def _guard(config: pytest.Config) -> "_Guard":
     """Return the guard, which is created at the first call."""
     if not config.pluginmanager.has_plugin(_GUARD):
         guard = _Guard()
@@ -120,7 +126,7 @@ class _Guard:
     """
 
     _has_refused = False
-    _scratch: LocalCluster | None = None
+    _scratch: "LocalCluster | None" = None
 
     @contextmanager
     def reaching(self, store: Any) -> Iterator[None]:
@@ -131,12 +137,14 @@ class _Guard:
                 patch.setenv(under_test.GUARD_VARIABLE, "on")
             yield
 
-    async def scratch(self, connections: Connections) -> JobStore:
+    async def scratch(self, connections: "Connections") -> "JobStore":
         """Return a store in memory."""
+        from coord.testing.local import LocalCluster
+
         self._scratch = self._scratch or LocalCluster()
         return connections.store_on(self._scratch.client())
 
-    async def _refuse(self, _: Connections) -> None:
+    async def _refuse(self, _: "Connections") -> None:
         self._has_refused = True
         raise RuntimeError(_REFUSAL)
 
