@@ -191,6 +191,8 @@ class Backlog:
         names = tuple(dict.fromkeys((*names, *self.lanes.limits_of(ticket))))
         self.lanes.remove(ticket)
         if not is_first:
+            if self._departed and ticket in self._departed:
+                return None  # it must not displace a replacement that has its number
             self._behind[number_of(ticket)] = (ticket, names)
             limit = line_limit_in(names)
             self.blocked[limit] = None
@@ -204,7 +206,9 @@ class Backlog:
 
     def _take_withheld(self, ticket: Ticket) -> Limits:
         """Remove a job from those that are withheld; return its limits, or () if it is not."""
-        if self._behind and (behind := self._behind.pop(number_of(ticket), None)):
+        behind = self._behind.get(number_of(ticket)) if self._behind else None
+        if behind and behind[0] == ticket:  # a debounced job's replacement has the same number
+            del self._behind[number_of(ticket)]
             return behind[1]
         if not self._withheld or not (withheld := self._withheld.get(queue_in(ticket))):
             return ()

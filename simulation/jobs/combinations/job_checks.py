@@ -93,7 +93,12 @@ def _check_calls(record: Record) -> None:
 def _shares_key(record: Record, request: Request, trace: JobTrace) -> bool:
     key = request.unique_key
     other = record.requests[trace.first.label]
-    holds_declared_key = other.way is EnqueueMethod.SCHEDULE and not other.function.is_debounced
+    # The job of a schedule or a stage takes its declared key only once a worker has claimed it.
+    holds_declared_key = (
+        other.way in (EnqueueMethod.SCHEDULE, EnqueueMethod.STAGE)
+        and not other.function.is_debounced
+        and any(trace.entries(State.RUNNING))
+    )
     return bool(key) and (other.declared_key if holds_declared_key else other.unique_key) == key
 
 

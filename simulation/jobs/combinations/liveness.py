@@ -13,6 +13,7 @@ from coord.workers.flows.records import UNDOING
 from coord.workers.gates.conditions import Evaluation
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
@@ -70,7 +71,7 @@ class Rest:
                 counted += [
                     f"jobs that wait for: {what}" for what in self._check_job(trace, explanation)
                 ]
-            elif trace.id in self._record.waiting:
+            elif trace.id in self._record.waiting and not self._awaited(trace).last.is_open:
                 raise Violation(f"a program still waits for {trace.id}, which has ended")
         for gate in self._record.plan.gates:
             self._check_gate(gate.name)
@@ -83,6 +84,16 @@ class Rest:
         return [*counted, f"doctors that name {'a standstill' if stuck else 'none'}"]
 
     # --- jobs -----------------------------------------------------------------------------------
+
+    def _awaited(self, trace: JobTrace) -> JobTrace:
+        """Return the job whose outcome a wait for `trace` gives: itself, or its replacement."""
+        seen = {trace.id}
+        while (ending := trace.last.ending) and ending.moved_to:
+            trace = self._history.traces[JobId.parse(ending.moved_to)]
+            if trace.id in seen:
+                raise Violation(f"the redirects of {trace.id} form a cycle")
+            seen.add(trace.id)
+        return trace
 
     def _check_job(self, trace: JobTrace, explanation: JobExplanation) -> list[str]:
         true_reasons = list(self._reasons(trace))
@@ -222,14 +233,18 @@ class Rest:
         )
 
     def _awaits_key(self, trace: JobTrace) -> bool:
-        """Tell whether another unfinished job has the key that a schedule's job needs to start."""
+        """Tell whether another unfinished job has the key that a job needs to start."""
         requests = self._record.requests
         request = requests[trace.last.label]
-        if request.way is not EnqueueMethod.SCHEDULE or not request.declared_key:
+        takes_key_late = request.way in (EnqueueMethod.SCHEDULE, EnqueueMethod.STAGE)
+        if not (takes_key_late and request.declared_key):
             return False
+        stays = (other.last for other in self._history.traces.values())
         return any(
-            other.last.is_open and requests[other.last.label].unique_key == request.declared_key
-            for other in self._history.traces.values()
+            other.unique_key == request.declared_key
+            # To wait for a job with the same order key would be a deadlock.
+            and not (request.order_key and other.order_key == request.order_key)
+            for other in (requests[stay.label] for stay in stays if stay.is_open)
         )
 
     def _awaits_cancelled_child(self, trace: JobTrace) -> bool:

@@ -67,7 +67,7 @@ class Request:
 
     @property
     def unique_key(self) -> str:
-        """The key that its jobs take; a schedule's job holds the declared one only as it runs."""
+        """The key that its jobs take when enqueued; those of schedules and stages take it later."""
         return (
             "" if self.way in (EnqueueMethod.STAGE, EnqueueMethod.SCHEDULE) else self.declared_key
         )

@@ -45,6 +45,8 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
         2621,
         2872,
         3411,
+        5019,  # a call is given the running job of a stage that holds its unique key
+        5131,  # the job of a stage waits for the key of a job behind a closed gate
         57901063,
         319046234,
         320310136,
@@ -64,6 +66,19 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
     ],
 )
 def test_rare_outcomes_that_are_right_pass_the_checks(seed: int) -> None:
+    assert run_seed(seed).failure == ""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "seed",
+    [
+        5039,  # a parked debounced job is replaced twice, behind a durable function
+        5062,  # it is replaced by a call with other limits, and keeps its ID
+        5091,  # the job of a stage needs the unique key of a job behind it in its order key's line
+    ],
+)
+def test_jobs_with_contested_keys_do_not_get_stuck(seed: int) -> None:
     assert run_seed(seed).failure == ""
 
 

@@ -438,6 +438,7 @@ async def _replace_debounced(
     owners: Sequence[str],
 ) -> JobId | None:
     """Replace a waiting debounced job with one of the same number, which its waiters follow."""
+    assert holder_status.job is not None
     places = job_space.places
     job_id = JobId(new_job.queue, rank(new_job.priority) + holder_status.id.item[1:])
     unique_prefix = places.unique(new_job.job.unique)
@@ -463,7 +464,14 @@ async def _replace_debounced(
         ops.modified(unique_entry.key, "==", unique_entry.mod_revision),
         *(condition for condition in enqueue_txn.compare if condition != key_is_free),
     )
-    txn = PendingTxn(compare, _with_deletions(operations, withdraw_txn.ops))
+    # The steward forgets a job when any of its waiting entries is deleted, and the ID may stay the
+    # same. So the old entries must go before the new ones are written.
+    waiting_prefixes = tuple(map(places.waiting, holder_status.job.limits))
+    old_entries_first = sorted(
+        _with_deletions(operations, withdraw_txn.ops),
+        key=lambda op: not (type(op) is DeleteRange and op.key.startswith(waiting_prefixes)),
+    )
+    txn = PendingTxn(compare, tuple(old_entries_first))
     txn = _apply_origin(places, new_job, txn)
     return (
         job_id if (await send(job_space.client, places, txn.compare, txn.ops)).succeeded else None

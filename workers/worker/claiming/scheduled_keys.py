@@ -9,6 +9,9 @@ see `operations.collisions`.
 A durable function keeps the key until it ends. Its first record detaches the entry from the lease,
 and stores the key in the job as `_declared_key`. Below format level 9, it only borrows the key.
 
+A job does not wait for a holder with its own order key, because that holder waits for it. It runs
+without the unique key then, and the order key keeps the two apart.
+
 A job that has to wait checks the key again later, and comes under a limit of one job per key. The
 steward then admits the scheduled jobs of that key in turn, so their delays do not add up.
 
@@ -26,7 +29,7 @@ from coord.client.retrying import until_answered
 from coord.errors import Misuse
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.calls.options import Unique
-from coord.workers.jobs.calls.order import line_limit_in
+from coord.workers.jobs.calls.order import line_limit_in, order_limit, width_of
 from coord.workers.jobs.fields.headers import (
     DECLARED_KEY,
     NO_KEY,
@@ -75,11 +78,12 @@ async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | N
     if unique.startswith(DEBOUNCE_LIMITS):  # the jobs of such a key take turns under its limit
         has_line = line_limit_in(held.job.limits)
         return None if has_line else Defer(context.timer.now_unix_ms(), (unique,))
-    take = partial(_try_take, context, context.places.unique(unique), held.id)
+    prefix = context.places.unique(unique)
+    on_outage = warn("cluster unavailable", worker=context.settings.name)
     with if_permitted():
-        if not await until_answered(
-            take, warn("cluster unavailable", worker=context.settings.name)
-        ):
+        if not await until_answered(partial(_try_take, context, prefix, held.id), on_outage):
+            if await until_answered(partial(_blocks_holder, context, prefix, job), on_outage):
+                return None
             now_unix_ms = context.timer.now_unix_ms()
             # A tenth of its wait so far: a key that is held briefly then delays it only briefly.
             pause_ms = (now_unix_ms - held.job.created_unix_ms) // 10
@@ -116,6 +120,21 @@ async def _try_take(context: SessionContext, prefix: bytes, job_id: JobId) -> bo
     # A program of 0.12.0 that ends a function, as by a purge, does not free the key that it kept.
     free_stale_key = [ops.delete(entries[0].key)] if entries[0].value == KEPT_KEY else []
     return (await client.txn(has_no_other_holder, [*put, *free_stale_key])).succeeded
+
+
+async def _blocks_holder(context: SessionContext, prefix: bytes, job: Job) -> bool:
+    """Tell whether a unique key is held only by jobs that wait for a claimed job's order key."""
+    limit = order_limit(job)
+    if not limit or width_of(limit) > 1:
+        return False
+    with if_permitted():
+        entries = (await context.client.get(prefix, prefix=True)).kvs
+        holders = [await find(context.job_space, key_holder(prefix, kv)) for kv in entries]
+        jobs = [
+            holder.job for holder in holders if holder and holder.job and holder.state not in ENDED
+        ]
+        return bool(jobs) and all(order_limit(other) == limit for other in jobs)
+    return False
 
 
 async def _has_ended(context: SessionContext, job_id: JobId) -> bool:

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from coord.errors import Misuse
-from coord.workers import App, Context, Kit, PipelineBuilder, Unique
+from coord.workers import App, Context, Kit, Order, PipelineBuilder, Unique
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.fields.headers import STAGE_KEY
 from coord.workers.pipelines.building.pipeline_data import pipeline_as_data, pipeline_from
@@ -118,3 +118,23 @@ def test_the_stored_header_keeps_its_form():
     (call,) = shop.builder.build().stages[0].calls
     assert call.headers == {STAGE_KEY: "declared rebuild"}
     assert STAGE_KEY == "coord-stage-key"
+
+
+def test_a_job_does_not_wait_for_a_holder_behind_it_with_the_same_order_key():
+    app = App()
+    builder = PipelineBuilder("nightly")
+    calls = []
+
+    @app.job(unique=Unique(key="{table}"), order=Order("{table}", on_dead="skip"))
+    def rebuild(table: str, caller: str) -> None:
+        calls.append(caller)
+
+    builder.stage(rebuild)("sales", "stage")
+    with Kit(app) as kit:
+        app.jobs.pause("default")
+        app.pipelines.start(builder.build())
+        kit.run()
+        rebuild.enqueue("sales", "program")
+        app.jobs.resume("default")
+        kit.advance(minutes=1)
+    assert calls == ["stage", "program"]
