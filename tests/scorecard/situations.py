@@ -56,7 +56,9 @@ class Situation:
 
 
 def _make_404() -> Exception:
-    return HTTPError("https://example.org/", 404, "Not Found", {}, None)
+    error = HTTPError("https://example.org/", 404, "Not Found", {}, None)
+    error.close()  # it is also a response, which warns if it is collected while open
+    return error
 
 
 def _make_own_error() -> Exception:

@@ -19,7 +19,21 @@ from coord.config import NodeConfig
 
 ROOT = Path(__file__).resolve().parents[3]
 # Tried in turn: one of them suits every option, and is no option's default.
-SAMPLES = ("7", "a:b", "error", "json", "none", "any", "127.0.0.1:7480", "1", "2", "3", "4", "6")
+SAMPLES = (
+    "7",
+    "a:b",
+    "error",
+    "json",
+    "none",
+    "any",
+    "127.0.0.1:7480",
+    "1",
+    "2",
+    "3",
+    "4",
+    "6",
+    "8",
+)
 
 
 def _configurable(group: click.Group) -> Iterator[ConfigurableCommand]:

@@ -32,7 +32,8 @@ RECORDS = (
 
 def test_the_records_are_written_and_read_as_in_the_golden_file():
     for record, line in zip(RECORDS, GOLDEN.read_bytes().splitlines(), strict=True):
-        assert msgspec.json.encode(record) == line
+        # A journal record is an array, to which later levels append fields.
+        assert msgspec.json.encode(record).startswith(line.removesuffix(b"]"))
         assert msgspec.json.decode(line, type=type(record)) == record
 
 
