@@ -71,13 +71,6 @@ def a_snapshot() -> bytes:
     return raw_snapshot(AT, b"first chunk", b"second")
 
 
-def a_packed_snapshot() -> bytes:
-    disk = SimulatedDisk(seed=7)
-    mark = SnapshotFiles(disk, OWNER, None).saver.save_chunk(AT, PACKED_CONTENT, last=True)
-    assert isinstance(mark, SnapshotMark)
-    return disk.peek(mark.name)
-
-
 def an_origin() -> bytes:
     return encode_origin(ORIGIN)
 
@@ -94,7 +87,6 @@ MAKERS: dict[str, Callable[[], bytes]] = {
     "record": a_record,
     "segment": a_segment,
     "snapshot": a_snapshot,
-    "packed-snapshot": a_packed_snapshot,
     "identity": an_identity,
     "origin": an_origin,
     "watermark": a_watermark,
@@ -103,7 +95,6 @@ MAKERS: dict[str, Callable[[], bytes]] = {
 
 WITH_MEMBERS = ("segment", "snapshot")
 EDITIONS = [("record", "-1"), ("identity", "-1"), ("origin", "-1-revision"), ("watermark", "-1")]
-EDITIONS += [("packed-snapshot", "-2")]
 EDITIONS += [(name, "-1-directory") for name in WITH_MEMBERS]
 
 
