@@ -9,7 +9,6 @@ there. A *place* is a `process_index()`, which the successor inherits.
 from attrs import define
 
 from coord.workers.child_protocol import Failed, Finished, Outcome
-from coord.workers.jobs.job import JobId
 from coord.workers.worker.held_call import HeldCall
 from coord.workers.worker.held_job import HeldJob
 
@@ -27,24 +26,19 @@ class Streak:
         failures, first_s: the number of failures in the current child, and the time of the first.
         last_s: the time of the last failure in any child of this place.
         recyclings: how many children of this place were recycled without helping.
-        only_job: the job that has caused all of these failures; None if several have.
     """
 
     failures: int = 0
     first_s: float = 0.0
     last_s: float = 0.0
     recyclings: int = 0
-    only_job: JobId | None = None
 
-    def add_failure(self, now_s: float, job_id: JobId | None = None) -> None:
+    def add_failure(self, now_s: float) -> None:
         """Count a failed attempt."""
         if now_s - self.last_s > FORGET_S:
             self.recyclings = 0
         if not self.failures:
             self.first_s = now_s
-            self.only_job = job_id
-        elif job_id != self.only_job:
-            self.only_job = None
         self.failures += 1
         self.last_s = now_s
 

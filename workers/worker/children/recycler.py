@@ -2,8 +2,7 @@
 
 The successor starts only after the old child has left its hooks and exited, so no two children
 share a place. No job is held back or routed meanwhile. The shared child therefore keeps taking jobs
-until it is idle. After `--leftover-wait`, its jobs are interrupted as for a deployment instead,
-unless a single job has caused the failures. That is more likely a bad input than a broken child.
+until it is idle. After `--leftover-wait`, its jobs are interrupted as for a deployment instead.
 """
 
 import asyncio
@@ -62,7 +61,7 @@ class Recycler:
                 streaks.pop(held.job.name, None)
             elif verdict is not None:
                 streak = streaks.setdefault(held.job.name, Streak())
-                streak.add_failure(asyncio.get_running_loop().time(), held.id)
+                streak.add_failure(asyncio.get_running_loop().time())
                 task = self._tasks.get(child.concurrent)
                 if streak.is_due and (task is None or task.done()):
                     task = asyncio.create_task(self._recycle(child), name="recycle a child")
@@ -101,9 +100,7 @@ class Recycler:
         deadline_s = loop.time() + self._settings.leftover_wait_ms / 1000 * (1 << recyclings)
         # Every condition is checked again after each wait, because jobs start meanwhile.
         while due := self._find_due(child):
-            may_interrupt = not all(streak.only_job for streak in due.values())
-            is_overdue = may_interrupt and loop.time() >= deadline_s
-            if self._must_wait_for_jobs(child, is_overdue=is_overdue):
+            if self._must_wait_for_jobs(child, is_overdue=loop.time() >= deadline_s):
                 self._answered.clear()
                 with suppress(TimeoutError):
                     await asyncio.wait_for(self._answered.wait(), CHECK_S)

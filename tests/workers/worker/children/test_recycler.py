@@ -20,14 +20,9 @@ IMPORT_S = 2.0
 LEFTOVER_WAIT_S = 600
 
 
-def held_job(*, may_restart=True, job_id=None):
+def held_job(*, may_restart=True):
     return SimpleNamespace(
-        id=job_id or object(),
-        job=Job("work"),
-        stop=AttemptStop(),
-        cancel_reason=None,
-        flow=None,
-        may_restart=may_restart,
+        job=Job("work"), stop=AttemptStop(), cancel_reason=None, flow=None, may_restart=may_restart
     )
 
 
@@ -52,10 +47,10 @@ class Pool:
         child.is_ready = False
         self.recycled_s[child] = self.now_s
 
-    async def make_due(self, child, job_id=None):
+    async def make_due(self, child):
         for pause_s in (0, 1, INTERVAL_S):
             await pause(pause_s)
-            self.recycler.record(child, [(held_job(job_id=job_id), Failed(1, 0, "broken"))])
+            self.recycler.record(child, [(held_job(), Failed(1, 0, "broken"))])
         return self.now_s
 
     def run(self, scenario):
@@ -102,20 +97,5 @@ def test_a_job_that_starts_during_the_import_check_gets_the_leftover_wait(job_s)
         waited_s = pool.recycled_s[pool.shared] - due_s
         assert 0 <= waited_s - min(job_s, LEFTOVER_WAIT_S) <= 3 * IMPORT_S
         assert pool.launcher.check_import.call_count == (1 if job_s == 5 else 2)
-
-    pool.run(scenario())
-
-
-def test_one_failing_job_recycles_the_shared_child_only_when_that_is_idle():
-    pool = Pool()
-
-    async def scenario():
-        pool.shared.assigned[1] = held_job()
-        await pool.make_due(pool.shared, job_id="bad input")
-        await pause(3 * LEFTOVER_WAIT_S)
-        assert pool.recycled_s == {}
-        del pool.shared.assigned[1]
-        await pause(10 * IMPORT_S)
-        assert list(pool.recycled_s) == [pool.shared]
 
     pool.run(scenario())
