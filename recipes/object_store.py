@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, BinaryIO
 
-lazy import fsspec.core
 lazy from fsspec.spec import AbstractBufferedFile
 
 from coord.errors import Misuse
@@ -48,6 +47,8 @@ class ObjectStore:
             raise Misuse(hide_credentials(detail, url)) from None
 
     def _open_file_system(self) -> None:
+        import fsspec.core  # noqa: PLC0415  # tests whether it is installed
+
         self._opened, self._root = fsspec.core.url_to_fs(self._url, **self._options)
         self._is_s3 = hasattr(self._opened, "call_s3")
         self._pid = os.getpid()
