@@ -118,7 +118,7 @@ class StatisticsWriter:
         self._successes[job.name] = LastSuccess(ended_unix_ms, longest_ms, waited_ms)
         if self._first_failures:  # their times cannot show that they came first in a millisecond
             self._first_failures.pop(job.name, None)
-        if job._failing is not None and is_beyond_plain_attempts(job, job.tries):
+        if job._failing is not None and is_beyond_plain_attempts(job, attempts.finished(job)):
             self._recoveries[job.name] = ended_unix_ms
 
     def failed(self, job_id: JobId, job: Job, unix_ms: int) -> None:

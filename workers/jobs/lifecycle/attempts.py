@@ -57,6 +57,11 @@ def used(job: Job) -> int:
     return job.tries + job.started_claim
 
 
+def finished(job: Job) -> int:
+    """Return how many of those attempts have an outcome."""
+    return job.tries
+
+
 def current(job: Job) -> int:
     """Return the number of the attempt that a held job makes, or is about to."""
     return used(job) + (not job.started_claim)

@@ -33,6 +33,7 @@ from coord.workers.jobs.fields.headers import SCHEDULED_CALLER
 from coord.workers.jobs.fields.owners import owners_in
 from coord.workers.jobs.job import Job, JobId, enqueued_revision
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.lone_failures import plan_early_retry
 from coord.workers.jobs.lifecycle.retry_time import is_beyond_plain_attempts
@@ -233,7 +234,7 @@ def _is_failing(status: JobStatus) -> bool:
     job = status.job
     if job is None or job.is_durable or status.kv.claims:  # a lost attempt may have had its effect
         return False
-    return is_beyond_plain_attempts(job, job.tries) and not needs_person(job)
+    return is_beyond_plain_attempts(job, attempts.finished(job)) and not needs_person(job)
 
 
 def _is_lost_if_holder_cancels(new_job: NewJob) -> bool:

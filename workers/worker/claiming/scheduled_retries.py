@@ -28,6 +28,7 @@ from coord.errors import Refused
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.job import HISTORY_MAX, Job, decode_job
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.retry_time import PATIENCE_MS, is_beyond_plain_attempts
 from coord.workers.jobs.lifecycle.run_jobs import SpawnedKeys
 from coord.workers.jobs.queries.lookup import range_replies
@@ -105,7 +106,9 @@ async def read_replacing_schedule(job_space: JobSpace, job: Job) -> Schedule | N
 def may_be_replaced(job: Job) -> bool:
     """Tell whether a job was spawned in a run, and is retried only because of the default."""
     is_plain = job._failing is not None and not job.is_durable
-    return is_plain and bool(job._spawned_in) and is_beyond_plain_attempts(job, job.tries)
+    return (
+        is_plain and bool(job._spawned_in) and is_beyond_plain_attempts(job, attempts.finished(job))
+    )
 
 
 async def stop_if_replaced(context: SessionContext, held: HeldJob) -> None:
