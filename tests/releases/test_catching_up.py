@@ -66,7 +66,8 @@ def test_a_new_member_loads_a_snapshot_of_the_other_release(
             fleet.join("n3", "n1")
             fleet.await_voters(*NAMES)
             revision = client.put("last").revision
-            client.get("a", endpoint=fleet.client("n3"))  # waits until it has everything
+            for name in NAMES:
+                client.get("a", endpoint=fleet.client(name))  # waits until it has everything
             hashes = [client.hash_state(fleet.client(name), revision=revision) for name in NAMES]
         assert "snapshot installed" in fleet.log("n3")
         assert len({reply.digest for reply in hashes}) == 1
