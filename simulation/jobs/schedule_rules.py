@@ -14,7 +14,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState, decode
-from coord.workers.schedules.scheduler.pending_intervals import owed_due_times
+from coord.workers.schedules.scheduler.pending_intervals import waiting_times
 from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.times import dues
 from simulation.cluster.violation import Violation
@@ -116,7 +116,7 @@ def _balance(name: str, book: _Book) -> None:
         raise Violation(f"schedule {name}: fired {sorted(set(fired) - set(expected))}, never due")
     if len(book.fired) != state.firings:
         raise Violation(f"schedule {name}: {len(book.fired)} fired, {state.firings} counted")
-    buffered = sum(1 for _ in owed_due_times(state))
+    buffered = sum(1 for _ in waiting_times(state))
     decided = len(fired) + state.skipped + state.missed + buffered
     if decided != len(expected):
         raise Violation(f"schedule {name}: {decided} decided of {len(expected)} due: {state}")

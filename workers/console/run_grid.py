@@ -79,7 +79,7 @@ async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -
     skipped = find_skipped_intervals(series, days[0].after_unix_ms, now_unix_ms)
     latest_by_time = {
         fired.firing.due_unix_ms: fired
-        for fired in series.firings
+        for fired in series.fired_runs
         if days[0].after_unix_ms < fired.firing.due_unix_ms <= days[-1].until_unix_ms
     }
     runs = await read_runs(console.jobs.job_space, schedule, list(latest_by_time.values()))

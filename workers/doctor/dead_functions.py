@@ -8,9 +8,9 @@ from functools import partial
 
 from attrs import evolve
 
-from coord.workers.doctor.facts import MADE_UP_MAX, Facts, QueueFacts
+from coord.workers.doctor.facts import REPAIRED_MAX, Facts, QueueFacts
 from coord.workers.doctor.failed_pushes import read_push_time
-from coord.workers.doctor.run_health import are_made_up
+from coord.workers.doctor.run_health import are_repaired
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
@@ -24,7 +24,7 @@ SAMPLES_MAX = 5  # per function
 
 async def split_dead_jobs(job_space: JobSpace, facts: Facts) -> Facts:
     """Return a copy of `facts` in which the queues with lost work have `by_function`."""
-    affected = [queue for queue in facts.queues if queue.dead and not queue.is_made_up]
+    affected = [queue for queue in facts.queues if queue.dead and not queue.is_repaired]
     split_queues = await with_each(affected, partial(_split_queue, job_space))
     by_name = {queue.view.name: queue for queue in (*facts.queues, *split_queues)}
     return evolve(facts, queues=tuple(by_name.values()))
@@ -59,17 +59,19 @@ async def _read_function(job_space: JobSpace, queue: QueueFacts, name: str) -> Q
         push_unix_ms = await read_push_time(job_space, status)
     dead = tuple(examples.values())
     count = max(len(dead), sum(group.dead for group in groups))
-    is_made_up = queue.view.counts[State.DEAD] <= MADE_UP_MAX and await are_made_up(job_space, dead)
-    if is_made_up and count > len(dead):
+    is_repaired = queue.view.counts[State.DEAD] <= REPAIRED_MAX and await are_repaired(
+        job_space, dead
+    )
+    if is_repaired and count > len(dead):
         all_dead = every_job(job_space, queue.view.name, State.DEAD)
-        is_made_up = await are_made_up(
+        is_repaired = await are_repaired(
             job_space, [job async for job in all_dead if job.name == name]
         )
     return evolve(
         queue,
         view=evolve(queue.view, counts={**queue.view.counts, State.DEAD: count}),
         dead=dead,
-        is_made_up=is_made_up,
+        is_repaired=is_repaired,
         last_dead_unix_ms=last_dead_unix_ms,
         failed_push_unix_ms=push_unix_ms,
     )

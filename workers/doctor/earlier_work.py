@@ -56,12 +56,12 @@ async def find_outdated_work(
     job_space: JobSpace,
     search: OutdatedSearch,
     schedule: Schedule,
-    firings: Sequence[Fired],
+    fired_runs: Sequence[Fired],
     due_times: Collection[int],
 ) -> list[OutdatedWork]:
     """Check the last run for each set of parameters, except the latest of its scheduled time."""
     last_by_work: dict[int, dict[str, Fired]] = {due: {} for due in due_times}
-    for fired in reversed(firings):
+    for fired in reversed(fired_runs):
         if fired.firing.is_decisive and fired.firing.due_unix_ms in last_by_work:
             work = json.dumps(get_work(schedule.params, fired), sort_keys=True)
             last_by_work[fired.firing.due_unix_ms].setdefault(work, fired)

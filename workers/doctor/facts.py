@@ -29,7 +29,7 @@ from coord.workers.doctor.run_backlogs import (
     read_stage_backlogs,
     read_steward_backlogs,
 )
-from coord.workers.doctor.run_health import RunHealth, are_made_up, read_run_health
+from coord.workers.doctor.run_health import RunHealth, are_repaired, read_run_health
 from coord.workers.doctor.setting_findings import find_setting_findings
 from coord.workers.doctor.started_backlogs import read_started_backlogs
 from coord.workers.doctor.successes import Successes
@@ -61,7 +61,7 @@ from coord.workers.statistics.reader import PeriodCache, read_last_successes
 
 DEAD_LOOKED_AT = 50  # per queue, as examples
 # Above this many dead jobs, they are reported without checking each for a later success.
-MADE_UP_MAX = 10_000
+REPAIRED_MAX = 10_000
 READS = 5  # number of reads to time, one after another
 
 READING_CHECKS: dict[str, Callable[[JobSpace, Overview], Awaitable[Iterable[Finding]]]] = {
@@ -80,7 +80,7 @@ class QueueFacts:
         served_by: live workers that serve it and are not stopping.
         oldest: the job that is claimed next; None if none is ready.
         dead: the first of its dead jobs.
-        is_made_up: whether other runs have done the work of all its dead jobs.
+        is_repaired: whether other runs have done the work of all its dead jobs.
         replay_risk: why replaying all its dead jobs could restore old data; "" if it cannot.
         last_dead_unix_ms: when its latest dead job failed; 0 if unknown.
         failed_push_unix_ms: the scheduled time of that job if it is a push; otherwise None.
@@ -93,7 +93,7 @@ class QueueFacts:
     served_by: tuple[str, ...] = ()
     oldest: JobStatus | None = None
     dead: tuple[JobStatus, ...] = ()
-    is_made_up: bool = False
+    is_repaired: bool = False
     replay_risk: str = ""
     last_dead_unix_ms: int = 0
     failed_push_unix_ms: int | None = None
@@ -386,15 +386,15 @@ async def _read_queue_facts(
 
     async def read_with_dead_jobs(view: QueueView) -> QueueFacts:
         first_page = page = await store.list(view.name, State.DEAD, DEAD_LOOKED_AT)
-        is_made_up = view.counts[State.DEAD] <= MADE_UP_MAX
-        while is_made_up:
-            is_made_up = await are_made_up(store.job_space, page.jobs)
-            if not is_made_up or not page.after:
+        is_repaired = view.counts[State.DEAD] <= REPAIRED_MAX
+        while is_repaired:
+            is_repaired = await are_repaired(store.job_space, page.jobs)
+            if not is_repaired or not page.after:
                 break
             page = await store.list(view.name, State.DEAD, after=page.after)
-        risk = "" if is_made_up else await replay_risk(store, view.name)
+        risk = "" if is_repaired else await replay_risk(store, view.name)
         queue = evolve(
-            build_facts(view), dead=first_page.jobs, is_made_up=is_made_up, replay_risk=risk
+            build_facts(view), dead=first_page.jobs, is_repaired=is_repaired, replay_risk=risk
         )
         return await _add_last_dead(store.job_space, queue, error_groups[view.name])
 

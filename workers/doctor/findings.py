@@ -349,7 +349,7 @@ def _check_dead_jobs(
     dead_count = queue.view.counts[State.DEAD]
     if not dead_count:
         return
-    if queue.is_made_up:
+    if queue.is_repaired:
         yield note(
             about, f"{_format_jobs_are(dead_count)} dead, but the work has since been run again"
         )

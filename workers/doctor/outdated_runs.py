@@ -137,8 +137,8 @@ async def _find_outdated_runs(
 
     Without `all_runs`, only the runs that `progress` selects are checked. `progress` is updated.
     """
-    firings = await read_fired(job_space.client, job_space.places, schedule.name)
-    runs = last_runs(firings)
+    fired_runs = await read_fired(job_space.client, job_space.places, schedule.name)
+    runs = last_runs(fired_runs)
     due_times = list(runs) if all_runs else progress.next_due_times(runs)
     outdated = {}
     stopped = {}
@@ -152,7 +152,7 @@ async def _find_outdated_runs(
             correction := await search.unprocessed_correction(schedule.name, run.due_unix_ms)
         ):
             stopped[run.due_unix_ms] = StoppedRun(schedule.name, run, correction)
-    earlier = await find_outdated_work(job_space, search, schedule, firings, due_times)
+    earlier = await find_outdated_work(job_space, search, schedule, fired_runs, due_times)
     progress.outdated_due_times = {*outdated, *stopped, *(work.run.due_unix_ms for work in earlier)}
     for due in await read_pending(job_space, schedule) if outdated else ():
         outdated.pop(due, None)  # its rerun is already pending

@@ -30,7 +30,7 @@ from coord.workers.pipelines.replacement import is_replaced
 from coord.workers.pipelines.run import STAGE_ENDED, Run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.store import PipelineStore
-from coord.workers.schedules.keys import FIRINGS_KEPT
+from coord.workers.schedules.keys import KEPT_RUNS_MIN
 from coord.workers.schedules.scheduler.beat_queues import NEEDS_BEAT, is_beat_queue
 from coord.workers.schedules.store import Listed
 from coord.workers.timetable.intervals import read_fired
@@ -116,7 +116,7 @@ def _build_skipped_backlog(listed: Listed) -> Backlog:
 async def _read_pending_backlog(job_space: JobSpace, listed: Listed, now: int) -> Backlog:
     """Return the backlog of a schedule's pending runs, with its catch-up rate if overdue.
 
-    A pending run is due but has not started; the schedule's state calls it owed or buffered.
+    A pending run is due but has not started; it is in the state's `owed`.
     """
     schedule = listed.schedule
     state = listed.state
@@ -138,7 +138,7 @@ async def _read_pending_backlog(job_space: JobSpace, listed: Listed, now: int) -
     if not backlog.is_overdue(now):
         return backlog
     history = await read_fired(
-        job_space.client, job_space.places, schedule.name, state.firings - FIRINGS_KEPT
+        job_space.client, job_space.places, schedule.name, state.firings - KEPT_RUNS_MIN
     )
     runs = (record.firing for record in history)
     late_start_times = [

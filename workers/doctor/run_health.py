@@ -53,9 +53,10 @@ from coord.workers.schedules.schedule import (
     decode,
 )
 from coord.workers.schedules.scheduler.approval_turns import is_idle
-from coord.workers.schedules.scheduler.runs import has_reached, read_firings, read_runs
+from coord.workers.schedules.scheduler.runs import has_reached, read_runs
 from coord.workers.schedules.scheduler.stored_form import decode_backfill
 from coord.workers.schedules.store import Listed, ScheduleStore
+from coord.workers.timetable.intervals import read_fired
 
 PIPELINES_MAX = 200  # per read
 KEYS_MAX = 10_000  # per read
@@ -313,7 +314,7 @@ async def _is_overdue(job_space: JobSpace, schedule: Schedule, missed: MissedDea
     places = SchedulePlaces(job_space.places)
     if deadline.kind not in schedule.deadlines:
         return False
-    history = await read_firings(job_space.client, places, schedule.name, deadline.runs_before)
+    history = await read_fired(job_space.client, places.space, schedule.name, deadline.runs_before)
     later_runs = [record for record in history if record.firing.due_unix_ms >= deadline.due_unix_ms]
     for run in await read_runs(job_space, schedule, later_runs):
         if run.state == "done" or await has_reached(job_space, run, deadline.kind):
@@ -337,7 +338,7 @@ async def _read_failed_pipelines(job_space: JobSpace) -> tuple[tuple[str, Run], 
     )
 
 
-async def are_made_up(job_space: JobSpace, dead: Sequence[JobStatus]) -> bool:
+async def are_repaired(job_space: JobSpace, dead: Sequence[JobStatus]) -> bool:
     """Tell whether all the dead jobs were superseded, replaced, or redone by another run."""
     protected = [status for status in dead if status.job and status.job.latest_wins]
     superseded = {status.id for status in await superseded_among(job_space, protected)}

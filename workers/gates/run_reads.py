@@ -108,10 +108,10 @@ class _Backfill(msgspec.Struct, frozen=True):
         wrapped = self.newer or self.repairs
         return wrapped.starts_all_at_once if wrapped else not self.max_running
 
-    def owed(self, scheduled_times: Sequence[int], stage: str) -> set[int]:
+    def pending(self, scheduled_times: Sequence[int], stage: str) -> set[int]:
         """Return the given times for which the backfill will run `stage` ("" for any)."""
         if wrapped := self.newer or self.repairs:
-            return wrapped.owed(scheduled_times, stage)
+            return wrapped.pending(scheduled_times, stage)
         in_period = (
             due for due in scheduled_times if self.after_unix_ms < due <= self.until_unix_ms
         )
@@ -389,7 +389,7 @@ class RunHistory:
             return upstream_runs
         backfill = decode_as(kv.value, _Backfill) if kv else None
         pending_times = (
-            backfill.owed([upstream.due_unix_ms for upstream in upstream_runs], leaf.stage)
+            backfill.pending([upstream.due_unix_ms for upstream in upstream_runs], leaf.stage)
             if backfill
             else set()
         )

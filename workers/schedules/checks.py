@@ -42,7 +42,7 @@ from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.run import encode_run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.start import build_initial_run
-from coord.workers.schedules.keys import FIRINGS_KEPT
+from coord.workers.schedules.keys import KEPT_RUNS_MIN
 from coord.workers.schedules.schedule import (
     CATCH_UP_MS,
     CatchUp,
@@ -121,7 +121,7 @@ def _check_values(schedule: Schedule) -> None:
     _check_range("catch_up_ms", schedule.catch_up_ms, CATCH_UP_MS_MIN, 10 * YEAR_MS)
     _check_range("jitter_ms", schedule.jitter_ms, 0, YEAR_MS)
     _check_range("expires_ms", schedule.expires_ms, 0, 10 * YEAR_MS)
-    _check_range("keep_runs", schedule.keep_runs, FIRINGS_KEPT, KEEP_RUNS_MAX)
+    _check_range("keep_runs", schedule.keep_runs, KEPT_RUNS_MIN, KEEP_RUNS_MAX)
     _check_range("forget_after_ms", schedule.forget_after_ms, 0, 10 * YEAR_MS)
     _check_range("characters of title", len(schedule.title), 0, TITLE_CHARS_MAX)
     _check_range("characters of description", len(schedule.description), 0, DESCRIPTION_CHARS_MAX)

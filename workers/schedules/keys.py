@@ -35,7 +35,7 @@ from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.keys import unique_of as unique_of
 
-FIRINGS_KEPT = 10  # the minimum number of runs kept, and the number shown with a schedule
+KEPT_RUNS_MIN = 10  # the minimum number of runs kept, and the number shown with a schedule
 ALL_OR_NOTHING = b"all or nothing"  # the value of the mark of an action
 
 
@@ -107,7 +107,7 @@ class SchedulePlaces:
         """Return the key of the consecutive missed times that end at `last_unix_ms`."""
         return self.misses(name) + b"%016x" % max(last_unix_ms, 0)
 
-    def made_up(self, name: str, due_unix_ms: int) -> bytes:
+    def miss_requested(self, name: str, due_unix_ms: int) -> bytes:
         """Return the key which records that a run was requested for a missed time."""
         return self.miss(name, due_unix_ms) + b"/run"
 

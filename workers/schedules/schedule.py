@@ -43,7 +43,7 @@ from coord.workers.timetable.rules import Once as Once
 from coord.workers.timetable.rules import Recurring as Recurring
 from coord.workers.timetable.rules import Rule as Rule
 from coord.workers.timetable.rules import ScheduleRule as ScheduleRule
-from coord.workers.timetable.timeline import owes_all
+from coord.workers.timetable.timeline import needs_every_run
 
 CATCH_UP_MS = 3_600_000
 BACKFILL_MAX = 10_000  # scheduled times per request
@@ -232,12 +232,12 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
         return self.overlap in (Overlap.QUEUE_ALL, Overlap.MERGE)
 
     @property
-    def owes_all(self) -> bool:
+    def needs_every_run(self) -> bool:
         """Whether it needs a run for every time or period, unless a person has stopped it."""
-        return owes_all(self.overlap.value, self.covers)
+        return needs_every_run(self.overlap.value, self.covers)
 
     @property
-    def owes_pauses(self) -> bool:
+    def runs_paused_times(self) -> bool:
         """Whether the times of an indefinite pause run when that pause ends."""
         return self.overlap is Overlap.QUEUE_ALL
 
@@ -248,7 +248,7 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
         Otherwise it moves, as it must if it could expire, or if it has the only time of the rule.
         """
         is_movable = self.expires_ms > 0 or isinstance(self.rule, Once)
-        return self.owes_all or (self.runs_however_late and not is_movable)
+        return self.needs_every_run or (self.runs_however_late and not is_movable)
 
     def says_the_same(self, other: Schedule) -> bool:
         """Tell whether two schedules are equal, ignoring who edited them, when and why."""

@@ -31,7 +31,7 @@ from coord.workers.schedules.manual_runs.single_run import try_replace
 from coord.workers.schedules.schedule import Cause
 from coord.workers.schedules.scheduler.replaced_runs import NotWaiting
 from coord.workers.schedules.scheduler.requested_runs import request_stop
-from coord.workers.schedules.scheduler.runs import RunRecord, read_firings
+from coord.workers.schedules.scheduler.runs import RunRecord
 from coord.workers.schedules.scheduler.spawned_jobs import SpawnedBy
 from coord.workers.schedules.scheduler.stored_form import decode_backfill, decode_state
 from coord.workers.schedules.scheduler.unfinished_runs import (
@@ -45,7 +45,7 @@ from coord.workers.schedules.scheduler.unfinished_runs import (
     sample_started,
     stop_one,
 )
-from coord.workers.timetable.intervals import StartedId
+from coord.workers.timetable.intervals import StartedId, read_fired
 
 IDS_LISTED = 3  # how many run IDs a warning lists
 
@@ -119,7 +119,7 @@ async def resend(
         if revision not in (None, snapshot.revision):
             raise Refused("the schedule has been edited again; nothing was stopped")
         number = runs[0].number
-        old, *_ = await read_firings(context.client, context.places, name, number - 1)
+        old, *_ = await read_fired(context.client, context.places.space, name, number - 1)
         try:
             if new_id := await try_replace(context, snapshot, old):
                 return new_id

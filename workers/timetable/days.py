@@ -75,7 +75,7 @@ def due_days(rule: Rule, days: Sequence[Day], now_unix_ms: int) -> dict[str, dic
     return times_by_date
 
 
-@lru_cache(maxsize=16_384)  # an open page asks again whenever any schedule fires
+@lru_cache(maxsize=16_384)  # an open page asks again whenever any schedule starts a run
 def first_due_times(
     rule: Rule, after_unix_ms: int, until_unix_ms: int, limit: int
 ) -> tuple[int, ...]:

@@ -1,6 +1,6 @@
 """The record of one interval of a schedule: its times, its parameters, and why it runs.
 
-An interval keeps this record from the moment it is owed, by catching up or by a backfill, to the
+An interval keeps this record from the moment it waits, in a schedule or in a backfill, to the
 history, where it is stored under the number and id of its run, beside that run's outcome. Repairs,
 the list of holes and the conditions that wait for another schedule all read it there.
 """
@@ -46,7 +46,7 @@ class Cause(Enum):
 
 
 class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
-    """An interval that a schedule owes, or has started a run for.
+    """An interval that waits for its run, or whose run has started.
 
     Attributes:
         due_unix_ms: the scheduled time, at which the interval ends.

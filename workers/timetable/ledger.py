@@ -116,7 +116,7 @@ class Ledger[R: RecordedRun]:
             current = self._versions[-1]
             if not current.is_paused:
                 return Fate.PLANNED, None
-            return Fate.POSTPONED if current.owes_pauses else Fate.PAUSED, None
+            return Fate.POSTPONED if current.runs_paused_times else Fate.PAUSED, None
         return self._fate_without_run(due_unix_ms, version), None
 
     def is_forgotten(self, due_unix_ms: int) -> bool:

@@ -36,27 +36,27 @@ from coord.workers.timetable.times import (
 
 
 class RuleVersion(NamedTuple):
-    """A schedule's rule from one edit on. `owes_all` means that it never drops a run."""
+    """A schedule's rule from one edit on. `needs_every_run` means that it never drops a run."""
 
     rule: Rule
     at_unix_ms: int
-    owes_all: bool
+    needs_every_run: bool
     covers: str = ""
     is_paused: bool = False
-    owes_pauses: bool = False
+    runs_paused_times: bool = False
 
     @classmethod
     def of(cls, rule: Rule, at_unix_ms: int, overlap: str, covers: str, *, is_paused: bool) -> Self:
         """Return the version for the stored settings of a schedule."""
-        is_owing = owes_all(overlap, covers)
-        return cls(rule, at_unix_ms, is_owing, covers, is_paused, overlap == "queue_all")
+        needs_all = needs_every_run(overlap, covers)
+        return cls(rule, at_unix_ms, needs_all, covers, is_paused, overlap == "queue_all")
 
 
 class Timeline:
     """The scheduled times of each rule while it applied, plus those of all recorded runs."""
 
     def __init__(
-        self, rule: Rule, history: Sequence[RuleVersion], firings: Sequence[Fired]
+        self, rule: Rule, history: Sequence[RuleVersion], fired_runs: Sequence[Fired]
     ) -> None:
         """Build the timeline from the current rule, and the edits and runs, both oldest first."""
         unpaused_versions = [
@@ -64,7 +64,7 @@ class Timeline:
         ]
         # Each rule with the time at which it was replaced, oldest first.
         self._rules = [
-            *_find_former_rules(unpaused_versions, firings),
+            *_find_former_rules(unpaused_versions, fired_runs),
             (unpaused(rule), UNIX_MS_MAX),
         ]
         self._paused_rules = {
@@ -74,7 +74,7 @@ class Timeline:
         }
         self._recorded_starts = {
             run.firing.due_unix_ms: run.firing.previous_unix_ms
-            for run in firings
+            for run in fired_runs
             if run.firing.previous_unix_ms is not None
         }
 
@@ -151,7 +151,7 @@ def _with_late_skips(history: Sequence[RuleVersion]) -> list[RuleVersion]:
 def _find_former_rules(
     history: Sequence[RuleVersion], runs: Sequence[Fired]
 ) -> list[tuple[Rule, int]]:
-    """Return the replaced rules that have run or owed anything, each with the time of that edit."""
+    """Return the replaced rules that have had a run or needed one, with the time of each edit."""
     first_unix_ms = UNIX_MS_MAX
     if runs:
         first_unix_ms = runs[0].firing.fired_unix_ms if runs[0].number == 1 else 0
@@ -160,7 +160,7 @@ def _find_former_rules(
         (older_version.rule, newer_version.at_unix_ms)
         for older_version, newer_version in pairwise(history)
         if older_version.rule != newer_version.rule
-        and (newer_version.at_unix_ms >= first_unix_ms or older_version.owes_all)
+        and (newer_version.at_unix_ms >= first_unix_ms or older_version.needs_every_run)
     ]
 
 
@@ -188,6 +188,6 @@ def _iter_times_run_late(
             yield due
 
 
-def owes_all(overlap: str, covers: str) -> bool:
+def needs_every_run(overlap: str, covers: str) -> bool:
     """Tell whether a schedule with these settings needs a run for every time or period."""
     return overlap == "queue_all" or (overlap == "merge" and bool(covers))

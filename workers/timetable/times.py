@@ -291,7 +291,7 @@ class Jittered(Protocol):
         """The longest delay that jitter may add to a run."""
 
 
-def fire_unix_ms(schedule: Jittered, due_unix_ms: int) -> int:
+def jittered_unix_ms(schedule: Jittered, due_unix_ms: int) -> int:
     """Return when the run for a scheduled time starts, including its jitter.
 
     The result is deterministic, and always before the next scheduled time.

@@ -15,7 +15,7 @@ from coord.workers.jobs.lifecycle import durable, transitions
 from coord.workers.pipelines import corrections, journals, retry_plan
 from coord.workers.pipelines.gating import outdated
 from coord.workers.schedules.schedule import Cause
-from coord.workers.schedules.scheduler import firing, plan, repairs, replaced_runs
+from coord.workers.schedules.scheduler import plan, repairs, replaced_runs, starting
 from simulation.cluster.campaign import Outcome
 from simulation.jobs import doctor_rules
 from simulation.jobs.combinations.operated_nights import run_operated
@@ -151,9 +151,9 @@ def _a_backfill_makes_holes(patch: pytest.MonkeyPatch) -> None:
 
 
 def _a_past_day_costs_tonight(patch: pytest.MonkeyPatch) -> None:
-    honest = firing._next_holder
+    honest = starting._next_holder
     patch.setattr(
-        firing,
+        starting,
         "_next_holder",
         lambda state, run: None if run.cause is Cause.RUN else honest(state, run),
     )

@@ -8,8 +8,8 @@ from coord.protocol.requests import Compare
 from coord.workers.schedules.edits import edits
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Occurrence, Schedule, ScheduleState
-from coord.workers.schedules.scheduler import firing, plan
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
+from coord.workers.schedules.scheduler import plan, starting
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot
 from simulation.jobs.schedule_programs import SCHEDULES
 from simulation.recipes.campaign import run_seed
 from tests.seeds import find_seed
@@ -44,7 +44,7 @@ def test_unguarded_schedule_firing_is_detected(
     def unguarded(places: SchedulePlaces, known: ScheduleSnapshot) -> tuple[Compare, ...]:
         return ()
 
-    monkeypatch.setattr(firing, "unchanged", unguarded)
+    monkeypatch.setattr(starting, "unchanged", unguarded)
     _finds("what was settled is so no more")
 
 

@@ -17,7 +17,7 @@ from coord.workers import (
     all_done,
 )
 from coord.workers.gates import partition_cache, partition_retention
-from coord.workers.schedules.keys import FIRINGS_KEPT
+from coord.workers.schedules.keys import KEPT_RUNS_MIN
 from tests.workers.pipelines.sales import BAD, march
 
 
@@ -180,9 +180,9 @@ def test_a_correction_is_reported_after_its_day_has_expired(sales, monkeypatch, 
 
 
 def test_a_correction_is_reported_beyond_keep_runs(sales):
-    sales.app.schedules.edit("nightly", keep_runs=FIRINGS_KEPT)
+    sales.app.schedules.edit("nightly", keep_runs=KEPT_RUNS_MIN)
     sales.send(1, north=10, south=20)
-    sales.kit.advance(days=FIRINGS_KEPT + 2)
+    sales.kit.advance(days=KEPT_RUNS_MIN + 2)
     sales.send(1, south=25)
     assert sales.outdated() == [1]
     sales.rerun()

@@ -20,7 +20,7 @@ from coord.workers import (
     Unique,
     listed,
 )
-from coord.workers.doctor.run_health import are_made_up
+from coord.workers.doctor.run_health import are_repaired
 from coord.workers.flows.errors import JournalNotEditable
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.recovery.bulk_retry import replay_unseen
@@ -141,17 +141,17 @@ def dead(kit: Kit, name: str = "send") -> JobId:
     return found
 
 
-def is_made_up(job: JobId) -> bool:
+def is_repaired(job: JobId) -> bool:
     store = app.wait(app.store())
     found = app.wait(store.find(job))
     assert found is not None
-    return app.wait(are_made_up(store.job_space, [found]))
+    return app.wait(are_repaired(store.job_space, [found]))
 
 
 def check_refused(kit: Kit, job: JobId) -> None:
     with pytest.raises(NotReplayable, match=r"unless you force it: .* has restarted"):
         app.jobs.replay(job)
-    assert is_made_up(job)
+    assert is_repaired(job)
     kit.run()
     assert sent == ["invoice"]
 
@@ -228,7 +228,7 @@ def test_a_child_that_nothing_has_replaced_is_retried(kit: Kit, how: str, stage:
     made = bad_night(kit, how)
     kit.pipelines.retry(made, stage, again=True)
     kit.run()
-    assert not is_made_up(dead(kit))
+    assert not is_repaired(dead(kit))
     app.jobs.replay(dead(kit))
     kit.run()
     assert sent == ["invoice"]

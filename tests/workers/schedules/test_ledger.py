@@ -14,7 +14,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.schedules.fate_names import FATE_NAMES
 from coord.workers.schedules.schedule import ScheduleState
-from coord.workers.schedules.scheduler import firing
+from coord.workers.schedules.scheduler import starting
 from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.ledger import ROWS_MAX, Fate, with_row
 from tests.tiers import sampled
@@ -134,7 +134,7 @@ def run_history(seed, monkeypatch):
         for _ in range(7):
             with monkeypatch.context() as patch:
                 if has_older_steward and chance.random() < 0.5:  # it writes no rows
-                    patch.setattr(firing, "with_step_rows", lambda before, after, missed: after)
+                    patch.setattr(starting, "with_step_rows", lambda before, after, missed: after)
                 act(kit, history, chance)
         history.is_slow = False
         kit.schedules.resume("s")

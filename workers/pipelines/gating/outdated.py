@@ -199,10 +199,10 @@ class OutdatedSearch:
     """Checks runs and their upstream runs, each only once. Use a new instance for each request."""
 
     def __init__(
-        self, job_space: JobSpace, firings: Mapping[str, Sequence[Fired]] | None = None
+        self, job_space: JobSpace, fired_runs: Mapping[str, Sequence[Fired]] | None = None
     ) -> None:
         """Start a search. For the schedules in `firings`, only the given runs are checked."""
-        self._firings = firings or {}
+        self._fired_runs = fired_runs or {}
         self._job_space = job_space
         self._rules = RuleVersions(job_space.client, job_space.places)
         self._schedules: dict[str, _ScheduleInputs | None] = {}
@@ -358,7 +358,9 @@ class OutdatedSearch:
         partitioned_names = await find_partitioned_queues(
             job_space.client, job_space.places, queues
         )
-        runs = self._firings.get(name) or await read_fired(job_space.client, job_space.places, name)
+        runs = self._fired_runs.get(name) or await read_fired(
+            job_space.client, job_space.places, name
+        )
         return _ScheduleInputs(job_space, schedule, runs, partitioned_names, self._rules)
 
 

@@ -86,7 +86,7 @@ async def _is_shared_with_other_time(job_space: JobSpace, info: RunInfo, others:
         return False
     runs = await read_fired(job_space.client, job_space.places, info.schedule)
     return any(
-        firing.includes(info.due_unix_ms) or (info.covered and firing.covered == info.covered)
-        for firing in (run.firing for run in runs)
-        if firing.due_unix_ms != info.due_unix_ms
+        interval.includes(info.due_unix_ms) or (info.covered and interval.covered == info.covered)
+        for interval in (run.firing for run in runs)
+        if interval.due_unix_ms != info.due_unix_ms
     )

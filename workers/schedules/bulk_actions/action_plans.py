@@ -55,8 +55,8 @@ from coord.workers.schedules.manual_runs.run_arguments import Day, span
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.pauses import gaps, stops
 from coord.workers.schedules.schedule import FOR_GOOD, Once, Schedule, ScheduleState
-from coord.workers.schedules.scheduler.firing import unchanged
-from coord.workers.schedules.scheduler.pending_intervals import count_owed
+from coord.workers.schedules.scheduler.pending_intervals import count_waiting
+from coord.workers.schedules.scheduler.starting import unchanged
 from coord.workers.schedules.scheduler.stored_form import decode_state
 from coord.workers.timetable.times import count_due_times, dues, iso, next_due, parse_time
 
@@ -295,8 +295,8 @@ class Planner:
             if is_shared
         ]
         if state := await self._read_state(old):
-            count = count_owed(state)
-            if old.owes_pauses:
+            count = count_waiting(state)
+            if old.runs_paused_times:
                 count += count_due_times(old.rule, state.settled_unix_ms, now)
             warnings += [f"pending runs that start now: {count}"] if count else []
         return evolve(plan, warnings=tuple(warnings))

@@ -37,7 +37,7 @@ from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.gaps import without_stops
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import Occurrence, Overlap
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot, no_new_backfill, unchanged
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot, no_new_backfill, unchanged
 from coord.workers.timetable.days import date_of
 from coord.workers.timetable.times import count_due_times, is_due, parse_time
 from coord.workers.timetable.zones import find_zone, zone_name
@@ -290,7 +290,7 @@ class OccurrenceWork:
         is_late = is_overdue(series, due)
         if not is_late:
             status.check_open(again=again)
-        if (has_sent or snapshot.standing) and snapshot.schedule.overlap is not Overlap.ALLOW:
+        if (has_sent or snapshot.active_run) and snapshot.schedule.overlap is not Overlap.ALLOW:
             raise Refused("its schedule allows one run at a time; send it after the other run")
         if status.state == "upcoming":
             due = await self._bring_forward(snapshot, series, occurrence)

@@ -137,7 +137,9 @@ def _find_problem(schedule: Schedule, upstream: Schedule, now_unix_ms: int) -> s
     if not schedule.covers:
         return ""
     rule = with_gaps(upstream.rule, ())
-    coverage = CoverageHistory([RuleVersion(rule, 0, owes_all=False, covers=upstream.covers)])
+    coverage = CoverageHistory(
+        [RuleVersion(rule, 0, needs_every_run=False, covers=upstream.covers)]
+    )
     periods = _upcoming_periods(with_gaps(schedule.rule, ()), schedule.covers, now_unix_ms)
     for due, next_due in islice(pairwise(periods), _RUNS_MATCHED):
         inputs = find_overlapping_periods(periods[due], Timeline(rule, (), ()), coverage, {})

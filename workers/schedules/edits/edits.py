@@ -61,11 +61,11 @@ from coord.workers.schedules.schedule import (
     SheetLayout,
     encode,
 )
-from coord.workers.schedules.scheduler.firing import edit_skip_event
 from coord.workers.schedules.scheduler.ledger_rows import with_edit_rows
 from coord.workers.schedules.scheduler.misses import build_edit_miss_ops, build_moved_miss_ops
-from coord.workers.schedules.scheduler.pending_intervals import is_owed
+from coord.workers.schedules.scheduler.pending_intervals import is_waiting
 from coord.workers.schedules.scheduler.plan import after_edit, is_settled_ahead
+from coord.workers.schedules.scheduler.starting import edit_skip_event
 from coord.workers.schedules.scheduler.stored_form import decode_state, encode_state
 from coord.workers.schedules.scheduler.unfinished_runs import read_unfinished_runs
 from coord.workers.timetable.times import next_due
@@ -575,7 +575,12 @@ def _check_skip_in_time(
     old_state, state = states
     for gap in {*gaps_of(new.rule)} - {*gaps_of(old.rule)}:
         due = next_due(old.rule, gap.first_unix_ms - 1)
-        if due and gap.covers(due) and due <= state.settled_unix_ms and not is_owed(old_state, due):
+        if (
+            due
+            and gap.covers(due)
+            and due <= state.settled_unix_ms
+            and not is_waiting(old_state, due)
+        ):
             raise Refused(f"schedule {old.name} has just become due; nothing was skipped")
 
 

@@ -11,7 +11,7 @@ from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.occurrences.slots import local_day
 from coord.workers.schedules.pauses import gaps
 from coord.workers.schedules.schedule import Edit, Occurrence, Schedule
-from coord.workers.schedules.scheduler.pending_intervals import is_owed
+from coord.workers.schedules.scheduler.pending_intervals import is_waiting
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.times import is_due, is_in_pause, iso, late_skips, previous_due
 
@@ -35,7 +35,7 @@ class OccurrenceEditor:
         if due <= self._now and not self._series.runs_of(due):
             if is_skipped:
                 return
-            if self._series.is_undecided(due) or is_owed(self._series.state, due):
+            if self._series.is_undecided(due) or is_waiting(self._series.state, due):
                 self._skip_overdue(due)
                 return
         self._check_upcoming(occurrence)

@@ -15,7 +15,6 @@ from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.identities import EDITS_READ
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.schedule import Schedule, ScheduleState
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
 from coord.workers.schedules.scheduler.intervals import FAILED
 from coord.workers.schedules.scheduler.pending_intervals import pending_backfill_intervals
 from coord.workers.schedules.scheduler.rerun_decision import (
@@ -24,8 +23,10 @@ from coord.workers.schedules.scheduler.rerun_decision import (
     RerunDecision,
     decide,
 )
-from coord.workers.schedules.scheduler.runs import read_firings, read_runs
+from coord.workers.schedules.scheduler.runs import read_runs
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot
 from coord.workers.schedules.scheduler.stored_form import decode_state
+from coord.workers.timetable.intervals import read_fired
 from coord.workers.timetable.ledger import Fate, read_uncovering
 
 RECENT_RUNS = 100
@@ -75,33 +76,35 @@ async def read_series(
     client = job_space.client
     name = schedule.name
     after = 0 if all_runs else state.firings - RECENT_RUNS
-    firings = (
-        await read_firings(job_space.client, places, schedule.name, after) if state.firings else []
+    fired_runs = (
+        await read_fired(job_space.client, places.space, schedule.name, after)
+        if state.firings
+        else []
     )
     if all_runs:
         edits = [version.edit for version in await read_history(client, places, name)]
     else:
         edits = await read_last_edits(client, places, name, EDITS_READ)
-    late_runs = ((name, run) for run in firings if run.firing.merges_days(schedule.rule.zone))
+    late_runs = ((name, run) for run in fired_runs if run.firing.merges_days(schedule.rule.zone))
     uncovering = {number for _, number in await read_uncovering(client, places.space, late_runs)}
-    return Series(schedule, state, edits, firings, job_space.timer.now_unix_ms(), uncovering)
+    return Series(schedule, state, edits, fired_runs, job_space.timer.now_unix_ms(), uncovering)
 
 
 async def read_status(job_space: JobSpace, series: Series, due_unix_ms: int) -> Status:
     """Return the status of the occurrence that is scheduled at a time."""
     if due_unix_ms > series.now_unix_ms:
         return Status("upcoming")
-    if not (firings := series.runs_of(series.original_time(due_unix_ms))):
+    if not (fired_runs := series.runs_of(series.original_time(due_unix_ms))):
         fate, _ = series.ledger.fate_of(due_unix_ms)
         if fate is Fate.WAITING or series.is_undecided(due_unix_ms):
             return Status("waiting")
         return Status("unknown" if series.ledger.is_forgotten(due_unix_ms) else "missing")
     # A retry deletes the outcome of its run, so guarding that key detects a concurrent retry. Only
     # the last run can be retried without force.
-    key = job_space.places.run_outcome(series.schedule.name, firings[-1].number)
+    key = job_space.places.run_outcome(series.schedule.name, fired_runs[-1].number)
     (outcome,) = await read_keys(job_space.client, [key])
     guards = (ops.modified(key, "==", outcome.mod_revision if outcome else 0),)
-    states = {run.state for run in await read_runs(job_space, series.schedule, firings)}
+    states = {run.state for run in await read_runs(job_space, series.schedule, fired_runs)}
     if states & {"waiting", "running"}:
         return Status("running", guards)
     if states <= FAILED:

@@ -23,8 +23,8 @@ from coord.workers.schedules.edits.older_occurrences import edits_with_occurrenc
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.identities import Identities
 from coord.workers.schedules.pauses.stops import is_paused
-from coord.workers.schedules.scheduler.firing import no_new_backfill, read_schedule
 from coord.workers.schedules.scheduler.rerun_decision import Facts, Rerun, RerunDecision, decide
+from coord.workers.schedules.scheduler.starting import no_new_backfill, read_schedule
 from coord.workers.timetable.intervals import (
     NO_PIPELINE,
     decode_fired,

@@ -54,9 +54,6 @@ from coord.workers.schedules.schedule import (
     Schedule,
 )
 from coord.workers.schedules.scheduler.approval_turns import overtaking_warnings
-from coord.workers.schedules.scheduler.firing import (
-    ScheduleSnapshot,
-)
 from coord.workers.schedules.scheduler.intervals import (
     IntervalRecord,
     read_intervals,
@@ -75,8 +72,11 @@ from coord.workers.schedules.scheduler.rerun_decision import (
     Selection,
     decide,
 )
-from coord.workers.schedules.scheduler.runs import read_firings, read_runs
-from coord.workers.timetable.intervals import Interval, last_runs
+from coord.workers.schedules.scheduler.runs import read_runs
+from coord.workers.schedules.scheduler.starting import (
+    ScheduleSnapshot,
+)
+from coord.workers.timetable.intervals import Interval, last_runs, read_fired
 from coord.workers.timetable.times import (
     dues,
     interval_start,
@@ -147,7 +147,7 @@ async def select_due_times(
         request.rerun, params=await validate_params(context, snapshot.schedule, request.params)
     )
     covered_holes = CoveredHoles(job_space, series, rerun)
-    repairs = Repairs(job_space, snapshot, series.firings, context.codecs, rerun)
+    repairs = Repairs(job_space, snapshot, series.fired_runs, context.codecs, rerun)
     times, rule_warnings = _backfill_times(series, request)
     warnings: list[str] = []
     if request.again and not (request.stage or rerun.selects):  # earlier runs do not matter
@@ -294,7 +294,9 @@ async def _read_live_runs(
     """Return the unfinished pipelines in the period of a request, by scheduled time."""
     if schedule.pipeline is None:
         return {}
-    last_run_by_due = last_runs(await read_firings(context.client, context.places, schedule.name))
+    last_run_by_due = last_runs(
+        await read_fired(context.client, context.places.space, schedule.name)
+    )
     runs_in_period = [
         run
         for due, run in last_run_by_due.items()

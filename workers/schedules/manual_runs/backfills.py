@@ -51,10 +51,6 @@ from coord.workers.schedules.schedule import (
     Overlap,
     Schedule,
 )
-from coord.workers.schedules.scheduler.firing import (
-    ScheduleSnapshot,
-    unchanged,
-)
 from coord.workers.schedules.scheduler.pending_intervals import (
     default_backfill_interval,
     merge_backfills,
@@ -62,10 +58,14 @@ from coord.workers.schedules.scheduler.pending_intervals import (
 from coord.workers.schedules.scheduler.rerun_decision import (
     RerunDecision,
 )
-from coord.workers.schedules.scheduler.runs import read_firings, read_runs
+from coord.workers.schedules.scheduler.runs import read_runs
+from coord.workers.schedules.scheduler.starting import (
+    ScheduleSnapshot,
+    unchanged,
+)
 from coord.workers.schedules.scheduler.stored_form import encode_backfill
 from coord.workers.schedules.scheduler.unfinished_runs import cancel_run
-from coord.workers.timetable.intervals import Interval
+from coord.workers.timetable.intervals import Interval, read_fired
 from coord.workers.timetable.times import (
     iso,
     unpaused,
@@ -171,8 +171,8 @@ async def _was_run_since(
 ) -> bool:
     """Tell whether a run has started for any of the intervals since the snapshot was read."""
     assert snapshot.state is not None
-    later_runs = await read_firings(
-        context.client, context.places, snapshot.schedule.name, snapshot.state.firings
+    later_runs = await read_fired(
+        context.client, context.places.space, snapshot.schedule.name, snapshot.state.firings
     )
     times = {interval.stands_for_unix_ms or interval.due_unix_ms for interval in intervals}
     return any(
@@ -272,8 +272,8 @@ async def cancel_backfill(context: EditContext, name: str) -> int:
         except NoBackfill:
             revision = 0  # an unlimited backfill is deleted as soon as all its runs have started
         schedule = (await known_schedule(context, name)).schedule
-        firings = await read_firings(context.client, context.places, name)
-        backfill_runs = [fired for fired in firings if fired.firing.cause is Cause.BACKFILL]
+        fired_runs = await read_fired(context.client, context.places.space, name)
+        backfill_runs = [fired for fired in fired_runs if fired.firing.cause is Cause.BACKFILL]
         for run_record in await read_runs(job_space, schedule, backfill_runs):
             if not run_record.has_ended:
                 await cancel_run(job_space, run_record.id, "its backfill was cancelled")

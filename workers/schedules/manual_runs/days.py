@@ -24,9 +24,9 @@ from coord.workers.schedules.manual_runs.lookup import intervals, known_schedule
 from coord.workers.schedules.manual_runs.run_arguments import Day, span
 from coord.workers.schedules.manual_runs.skipped_intervals import find_skipped_intervals
 from coord.workers.schedules.schedule import encode
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot, unchanged
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
 from coord.workers.schedules.scheduler.misses import build_catch_up_ops
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot, unchanged
 from coord.workers.schedules.scheduler.stored_form import encode_state
 from coord.workers.timetable.coverage import parse_covers
 from coord.workers.timetable.intervals import (
@@ -156,8 +156,8 @@ async def find_run_to_review(context: EditContext, name: str, due: Day) -> str:
     """Return the one unfinished pipeline of a day. An approval is never stored for later runs."""
     places = PipelinePlaces(context.places.space)
     first, last = span(due, (await known_schedule(context, name)).schedule.rule.zone)
-    firings = await read_fired(context.client, places.space, name)
-    run_ids = sorted({run.job_id for run in firings if first <= run.firing.due_unix_ms <= last})
+    fired_runs = await read_fired(context.client, places.space, name)
+    run_ids = sorted({run.job_id for run in fired_runs if first <= run.firing.due_unix_ms <= last})
     kvs = await read_keys(context.client, [places.run(pipeline) for pipeline in run_ids])
     unfinished_ids = [pipeline for pipeline, kv in zip(run_ids, kvs, strict=True) if kv]
     if not unfinished_ids:

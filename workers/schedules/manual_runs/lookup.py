@@ -16,13 +16,13 @@ from coord.workers.schedules.schedule import (
     Schedule,
     ScheduleState,
 )
-from coord.workers.schedules.scheduler.firing import (
-    ScheduleSnapshot,
-    read_schedule,
-)
 from coord.workers.schedules.scheduler.intervals import (
     IntervalRecord,
     read_intervals,
+)
+from coord.workers.schedules.scheduler.starting import (
+    ScheduleSnapshot,
+    read_schedule,
 )
 from coord.workers.timetable.times import (
     iso,
@@ -60,7 +60,7 @@ async def intervals(
     series = await read_series(context.job_space, schedule, snapshot.state, all_runs=True)
     after, until = period(first or iso(0), last, schedule.rule.zone, now)
     if first is None:
-        before_stored_runs = [fired.firing.due_unix_ms - 1 for fired in series.firings]
+        before_stored_runs = [fired.firing.due_unix_ms - 1 for fired in series.fired_runs]
         created_unix_ms = series.edits[0].at_unix_ms if series.edits else now
         after = min([series.ledger.complete_unix_ms or created_unix_ms, *before_stored_runs])
     starts = series.timeline.interval_starts(after, until, BACKFILL_MAX + 1)

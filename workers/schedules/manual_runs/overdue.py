@@ -12,10 +12,10 @@ from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import CatchUp, Cause, ScheduleState
-from coord.workers.schedules.scheduler.firing import build_deadline_ops, build_miss_ops
 from coord.workers.schedules.scheduler.ledger_rows import with_step_rows
 from coord.workers.schedules.scheduler.pending_intervals import interval_of
 from coord.workers.schedules.scheduler.plan import Plan
+from coord.workers.schedules.scheduler.starting import build_deadline_ops, build_miss_ops
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.times import count_due_times, iso, next_due, previous_due
 

@@ -57,12 +57,6 @@ from coord.workers.schedules.schedule import (
     Overlap,
     StartedId,
 )
-from coord.workers.schedules.scheduler.firing import (
-    ScheduleSnapshot,
-    active_job,
-    no_new_backfill,
-    run_now,
-)
 from coord.workers.schedules.scheduler.intervals import (
     IntervalRecord,
     read_intervals,
@@ -84,6 +78,12 @@ from coord.workers.schedules.scheduler.rerun_decision import (
     Rerun,
     RerunDecision,
     decide,
+)
+from coord.workers.schedules.scheduler.starting import (
+    ScheduleSnapshot,
+    active_job,
+    no_new_backfill,
+    run_now,
 )
 from coord.workers.timetable.intervals import Fired, Interval
 from coord.workers.timetable.times import (
@@ -124,7 +124,7 @@ class _RunDecision:
 
     Attributes:
         known: the snapshot on which the decision is based.
-        fire: the interval to start a run for; None if an unfinished pipeline is repaired in place.
+        interval: what to start a run for; None if an unfinished pipeline is repaired in place.
         retry: the retry of the pipeline that is continued or repaired, if any.
         overlap: whether the run may start while another run is unfinished.
         warnings: messages to show once the run has started.
@@ -135,7 +135,7 @@ class _RunDecision:
     """
 
     known: ScheduleSnapshot
-    fire: Interval | None
+    interval: Interval | None
     retry: PreparedRetry | None
     overlap: bool
     warnings: Sequence[str] = ()
@@ -154,18 +154,18 @@ class RepairLine(str):
 async def plan_run(context: EditContext, name: str, options: RunOptions) -> list[str]:
     """Return what `run` would do, and then its warnings; see `ScheduleStore.plan_run`."""
     decision = await _decide_run(context, name, options)
-    if decision.fire is not None:
+    if decision.interval is not None:
         _check_no_active_run(decision.known, overlap=decision.overlap)
     if (retry := decision.retry) is not None:
         how = "continues with the current definition" if retry.is_corrected else "continues"
         return [f"run {retry.pipeline} {how}", *retry.lines, *decision.warnings]
-    if decision.fire and decision.fire.continues:
-        return [f"run {decision.fire.continues} continues", *decision.warnings]
-    if options.due is None and decision.fire and (due := decision.fire.occurrence_unix_ms):
+    if decision.interval and decision.interval.continues:
+        return [f"run {decision.interval.continues} continues", *decision.warnings]
+    if options.due is None and decision.interval and (due := decision.interval.occurrence_unix_ms):
         when = iso(due, decision.known.schedule.rule.zone)
         why = "did not succeed" if decision.takeover_ops is None else "is overdue, and is sent once"
         line = RepairLine(f"the run is for the occurrence of {when}, which {why}")
-        line.due = when if decision.fire.is_decisive else ""
+        line.due = when if decision.interval.is_decisive else ""
         return [line, *decision.warnings]
     if options.repair and options.due is None:
         return ["this run is in addition to its due times", *decision.warnings]
@@ -181,9 +181,9 @@ async def run(
     job_space = context.job_space
     for _ in range(TRIES_MAX):
         decision = await _decide_run(context, name, options)
-        if decision.fire is not None:
+        if decision.interval is not None:
             run_id = await job_space.leases.retrying(
-                partial(_start, context, decision, decision.fire)
+                partial(_start, context, decision, decision.interval)
             )
         else:
             assert decision.retry is not None
@@ -211,8 +211,8 @@ async def try_replace(
     )
     if old.firing.is_for_now:
         interval = replace(interval, due_unix_ms=context.timer.now_unix_ms())
-    if snapshot.standing == old.job_id:
-        snapshot = evolve(snapshot, standing=None)
+    if snapshot.active_run == old.job_id:
+        snapshot = evolve(snapshot, active_run=None)
     decision = _RunDecision(snapshot, interval, None, overlap=False, cancels=str(old.job_id))
     return await _start(context, decision, interval)
 
@@ -289,7 +289,7 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
         if decision is RerunDecision.UNDER_WAY:
             raise NotEnded(name, str(last_record.id), is_same_due=True)
     # Plan the next run of the interval, which may continue a failed pipeline.
-    repairs = Repairs(job_space, snapshot, series.firings, context.codecs, rerun)
+    repairs = Repairs(job_space, snapshot, series.fired_runs, context.codecs, rerun)
     interval = covered_holes.with_occurrence(await repairs.next_run(last_record, Cause.RUN))
     if interval.stands_for_unix_ms and is_in_backfill(snapshot, interval.stands_for_unix_ms):
         raise Refused(under_way_text(last_record))
@@ -298,14 +298,14 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
     if interval.continues:
         with nullcontext() if interval.stage else if_permitted():
             retry = await prepare_continuation(job_space, schedule, interval)
-    # `standing` is the schedule's unfinished run. If it waits for the run that is repaired here,
+    # `active_run` is the schedule's unfinished run. If it waits for the run that is repaired here,
     # it must not block the repair.
-    overlap = overlap or (bool(snapshot.standing) and waits_for_itself(schedule))
+    overlap = overlap or (bool(snapshot.active_run) and waits_for_itself(schedule))
     warnings = await repairs.warnings([interval])
     children = retry.old_children if retry else repairs.old_children
     return _RunDecision(
         known=snapshot,
-        fire=interval,
+        interval=interval,
         retry=retry,
         overlap=overlap,
         warnings=warnings,
@@ -346,7 +346,7 @@ def _decide_overdue(
     takeover = take_over(context.places, series, options.occurrence_unix_ms)
     return _RunDecision(
         known=evolve(snapshot, state=takeover.state),
-        fire=replace(takeover.interval, params=params),
+        interval=replace(takeover.interval, params=params),
         retry=None,
         overlap=options.overlap,
         warnings=takeover.warnings,
@@ -402,7 +402,7 @@ async def _decide_for_now(
         except Refused as error:  # such as for a durable function with recorded steps
             warning = str(error)
     interval = replace(interval, stands_for_unix_ms=due)
-    return evolve(additional_run, fire=interval, warnings=[warning], guards=status.guards)
+    return evolve(additional_run, interval=interval, warnings=[warning], guards=status.guards)
 
 
 async def _prepare_live_retry(
@@ -500,8 +500,8 @@ async def _start(
 
 def _check_no_active_run(snapshot: ScheduleSnapshot, *, overlap: bool) -> None:
     """Raise NotEnded if a run is unfinished and overlap is not allowed."""
-    if snapshot.standing and not overlap and snapshot.schedule.overlap is not Overlap.ALLOW:
-        raise NotEnded(snapshot.schedule.name, snapshot.standing)
+    if snapshot.active_run and not overlap and snapshot.schedule.overlap is not Overlap.ALLOW:
+        raise NotEnded(snapshot.schedule.name, snapshot.active_run)
 
 
 async def _read_interval(

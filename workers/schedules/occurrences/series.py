@@ -10,7 +10,7 @@ from coord.workers.schedules.occurrences.identities import Identities
 from coord.workers.schedules.pauses.gaps import gaps_of, is_skipped, moves_of, without_stops
 from coord.workers.schedules.schedule import Edit, Occurrence, Schedule, ScheduleState
 from coord.workers.schedules.scheduler.ledger_rows import progress_of
-from coord.workers.schedules.scheduler.pending_intervals import is_owed
+from coord.workers.schedules.scheduler.pending_intervals import is_waiting
 from coord.workers.schedules.scheduler.plan import is_settled_ahead
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.intervals import Fired
@@ -35,7 +35,7 @@ class Series:
         schedule: Schedule,
         state: ScheduleState,
         edits: Sequence[Edit],
-        firings: Sequence[Fired],
+        fired_runs: Sequence[Fired],
         now_unix_ms: int,
         uncovering: Collection[int] = (),
     ) -> None:
@@ -43,7 +43,7 @@ class Series:
         self.schedule = schedule
         self.state = state
         self.edits = edits
-        self.firings = firings
+        self.fired_runs = fired_runs
         self.now_unix_ms = now_unix_ms
         if not is_settled_ahead(state, now_unix_ms):
             self.now_unix_ms = max(now_unix_ms, state.settled_unix_ms)
@@ -56,7 +56,7 @@ class Series:
             if max(record.slot_unix_ms, record.due_unix_ms) <= self.now_unix_ms
         }
         self._runs = defaultdict[int, list[Fired]](list)
-        for fired in firings:
+        for fired in fired_runs:
             if due := fired.firing.occurrence_unix_ms:
                 self._runs[due].append(fired)
 
@@ -68,16 +68,16 @@ class Series:
         current = _version_of(self.schedule, versions[-1].at_unix_ms if versions else 0)
         return Ledger(
             [*versions, current],
-            self.firings,
+            self.fired_runs,
             progress_of(self.state),
-            complete_since(self.firings),
+            complete_since(self.fired_runs),
             self._uncovering,
         )
 
     @cached_property
     def timeline(self) -> Timeline:
         """The scheduled times that it has had. This needs all its edits and runs."""
-        return Timeline(self.schedule.rule, self._versions, self.firings)
+        return Timeline(self.schedule.rule, self._versions, self.fired_runs)
 
     @cached_property
     def _versions(self) -> list[RuleVersion]:
@@ -85,8 +85,8 @@ class Series:
 
     @property
     def is_load(self) -> bool:
-        """Whether it is a data load, which needs every interval: a pipeline, or see `owes_all`."""
-        return self.schedule.owes_all or self.schedule.pipeline is not None
+        """Whether it needs every interval: a pipeline, or see `Schedule.needs_every_run`."""
+        return self.schedule.needs_every_run or self.schedule.pipeline is not None
 
     def at(self, due: int) -> Occurrence:
         """Return the occurrence that is scheduled at a time, assuming that there is one."""
@@ -171,7 +171,7 @@ class Series:
     def is_undecided(self, due: int) -> bool:
         """Tell whether the time of an occurrence has come, but the steward has not seen it yet."""
         schedule = self.schedule
-        if schedule.paused and not schedule.owes_pauses:
+        if schedule.paused and not schedule.runs_paused_times:
             return False
         return self.state.settled_unix_ms < due <= self.now_unix_ms and is_due(schedule.rule, due)
 
@@ -182,7 +182,7 @@ class Series:
         if (
             due in self._runs
             or self.identities.at(due).ran_unix_ms == due
-            or is_owed(self.state, due)
+            or is_waiting(self.state, due)
         ):
             return True
         return self.schedule.keeps_overdue_times and self.is_undecided(due)

@@ -70,8 +70,8 @@ async def _read_last_runs(
     job_space: JobSpace, pasts: Sequence[ScheduleHistory], count: int
 ) -> list[Sequence[KeyValue]]:
     """Return each schedule's last `count` run records, with one range read if there are few."""
-    firing = job_space.places.fired_run
-    starts = [firing(past.name, max(past.state.firings - count + 1, 1)) for past in pasts]
+    run_key = job_space.places.fired_run
+    starts = [run_key(past.name, max(past.state.firings - count + 1, 1)) for past in pasts]
     ends = [start.rsplit(b"/", 2)[0] + b"/\xff" for start in starts]
     keys_max = _KEYS_FOR_A_RANGE * len(pasts)
     if sum(past.state.firings for past in pasts) < keys_max:

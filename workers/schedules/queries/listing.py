@@ -23,8 +23,9 @@ from coord.workers.schedules.message import searched_text
 from coord.workers.schedules.pauses.gaps import paused_until
 from coord.workers.schedules.schedule import Schedule, ScheduleState, decode
 from coord.workers.schedules.scheduler.misses import Missed, decode_missed
-from coord.workers.schedules.scheduler.runs import RunRecord, read_firings, read_runs
+from coord.workers.schedules.scheduler.runs import RunRecord, read_runs
 from coord.workers.schedules.scheduler.spawned_jobs import with_progress
+from coord.workers.timetable.intervals import read_fired
 from coord.workers.timetable.times import next_due
 
 PAGE_MISSES = 100
@@ -103,8 +104,8 @@ async def read_last_run(
     if not state.firings:
         return None
     places = SchedulePlaces(job_space.places)
-    firings = await read_firings(job_space.client, places, schedule.name, state.firings - 1)
-    runs = await read_runs(job_space, schedule, firings[-1:])
+    fired_runs = await read_fired(job_space.client, places.space, schedule.name, state.firings - 1)
+    runs = await read_runs(job_space, schedule, fired_runs[-1:])
     return next(iter(await with_progress(job_space, schedule.name, runs)), None)
 
 

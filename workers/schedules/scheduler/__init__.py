@@ -2,7 +2,7 @@
 
 plan, pending_intervals          decide the next step, and which scheduled times wait (no I/O)
 merging                          lets consecutive waiting times share one run (no I/O)
-chore, firing                    the steward's loop, and the transaction for each decision
+chore, starting                  the steward's loop, and the transaction for each decision
 cache                            the steward's copy of all schedules
 incomplete_actions               keeps the edits of a killed import from taking effect
 stored_form                      the state of a schedule as it is stored and shown

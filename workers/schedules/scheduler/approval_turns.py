@@ -24,7 +24,7 @@ from coord.workers.pipelines.run import (
     stages_in,
 )
 from coord.workers.schedules.schedule import Overlap, Schedule
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot
 
 
 def is_idle(run: Run) -> bool:
@@ -42,7 +42,7 @@ async def plan_turn_releases(
     """
     name = snapshot.schedule.name
     releases_approvals = _can_release_turn(snapshot)
-    if not (snapshot.standing and (releases_approvals or _can_strand_runs(snapshot.schedule))):
+    if not (snapshot.active_run and (releases_approvals or _can_strand_runs(snapshot.schedule))):
         watches.follow(name, ())
         return []
     places = PipelinePlaces(job_space.places)
@@ -77,7 +77,7 @@ def overtaking_warnings(snapshot: ScheduleSnapshot, corrections: int) -> list[st
     schedule = snapshot.schedule
     has_approvals = schedule.pipeline is not None and bool(schedule.pipeline.approvals)
     expects_overlap = schedule.recompute_ms or schedule.overlap is Overlap.ALLOW
-    has_other_run = snapshot.standing or snapshot.backfill or corrections > 1
+    has_other_run = snapshot.active_run or snapshot.backfill or corrections > 1
     if not (corrections and has_approvals and has_other_run) or expects_overlap:
         return []
     warning = (

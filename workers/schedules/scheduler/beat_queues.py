@@ -1,7 +1,7 @@
-"""Keeps the Celery beat of one application from firing the schedules of another that has stopped.
+"""Keeps the Celery beat of one application from running the schedules of another that has stopped.
 
 Every beat is a worker, and can be the steward. If it fired them, a returning beat would send every
-missed run, and not only the latest. While any other worker is running, all schedules fire.
+missed run, and not only the latest. While any other worker is running, all schedules run.
 """
 
 import re

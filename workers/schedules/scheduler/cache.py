@@ -13,12 +13,12 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Overlap, Schedule
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot, active_job
 from coord.workers.schedules.scheduler.incomplete_actions import (
     find_abandoned_actions,
     find_undecided_actions,
     read_without_incomplete_edits,
 )
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot, active_job
 
 YIELD_EVERY = 256  # schedules added before other tasks get a turn
 
@@ -105,7 +105,7 @@ class ScheduleCache:
         snapshot = self._snapshots.get(name)
         if snapshot is None or snapshot.backfill is not None:  # its runs must be counted exactly
             return None
-        return evolve(snapshot, standing=min(self._active_runs.get(name, ()), default=None))
+        return evolve(snapshot, active_run=min(self._active_runs.get(name, ()), default=None))
 
     def remember(self, known: ScheduleSnapshot) -> None:
         """Cache the snapshot of a schedule until the schedule changes or `forget` is called.

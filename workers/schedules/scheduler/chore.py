@@ -5,7 +5,7 @@ condition that everything it depends on is unchanged, so a step that is late or 
 nothing. All state is in the store, where the next steward reads it.
 
 For each schedule that is due, the chore loads a snapshot, `plan.plan` decides what to start, and
-`firing.take` turns that decision into a transaction. The rules for which scheduled times run, wait
+`starting.take` turns that decision into a transaction. The rules for which times run, wait
 or are skipped belong in `plan`. This module adds what needs I/O.
 
 The clock of the steward's process decides what is due. If that clock is set back a little, no run
@@ -55,13 +55,6 @@ from coord.workers.schedules.scheduler.beat_queues import RECHECK_MS, without_be
 from coord.workers.schedules.scheduler.cache import ScheduleCache
 from coord.workers.schedules.scheduler.expiry import build_expiry_txn, read_expiry_unix_ms
 from coord.workers.schedules.scheduler.failing_runs import find_blocking_run, retry_run_early
-from coord.workers.schedules.scheduler.firing import (
-    ScheduleSnapshot,
-    build_skip_event_ops,
-    read_schedules,
-    refusal_event,
-    take,
-)
 from coord.workers.schedules.scheduler.incomplete_actions import read_without_incomplete_edits
 from coord.workers.schedules.scheduler.periods import with_period
 from coord.workers.schedules.scheduler.plan import Plan, plan, wake_unix_ms
@@ -72,6 +65,13 @@ from coord.workers.schedules.scheduler.replaced_runs import (
     cancel_leftover_children,
     find_children_blocking_backfill,
     find_leftover_children,
+)
+from coord.workers.schedules.scheduler.starting import (
+    ScheduleSnapshot,
+    build_skip_event_ops,
+    read_schedules,
+    refusal_event,
+    take,
 )
 from coord.workers.schedules.scheduler.stored_form import encode_state
 from coord.workers.steward.chore import Tenure, commit_txns
@@ -174,8 +174,8 @@ class _Scheduler:
             for snapshot in await self._load_snapshots(names):
                 self._cache.remember(snapshot)
                 step = snapshot.state and plan(snapshot.schedule, snapshot.state, None, None, now)
-                if step and step.fires:
-                    due_by_name[snapshot.schedule.name] = step.fires[0].due_unix_ms
+                if step and step.starts:
+                    due_by_name[snapshot.schedule.name] = step.starts[0].due_unix_ms
         oldest_first = sorted(due_by_name, key=due_by_name.__getitem__)
         for names in batched(oldest_first, BATCH_SCHEDULES, strict=False):
             await self._process_batch(names)
@@ -290,13 +290,13 @@ class _Scheduler:
 
     async def _without_ended_pipeline(self, snapshot: ScheduleSnapshot) -> ScheduleSnapshot:
         """Free the unique key of a pipeline that has ended under a steward of an older version."""
-        active_run = snapshot.standing
+        active_run = snapshot.active_run
         if active_run is None or not is_pipeline_id(active_run):
             return snapshot
         has_ended = ops.missing(PipelinePlaces(self._tenure.places).run(active_run))
         key = self._places.schedule_unique(snapshot.schedule.name) + active_run.encode()
         (is_free,) = await self._try_commit([PendingTxn((has_ended,), (ops.delete(key),))])
-        return evolve(snapshot, standing=None) if is_free else snapshot
+        return evolve(snapshot, active_run=None) if is_free else snapshot
 
     async def _with_retry_as_holder(self, snapshot: ScheduleSnapshot) -> ScheduleSnapshot:
         """If the active run is a retried pipeline, return the snapshot with it as `state.holder`.
@@ -304,7 +304,7 @@ class _Scheduler:
         The holder is a run that later scheduled times wait for instead of being skipped. The retry
         is thus treated like a run that was requested for a past scheduled time.
         """
-        active_run = snapshot.standing
+        active_run = snapshot.active_run
         state = snapshot.state
         if active_run is None or state is None or not is_pipeline_id(active_run):
             return snapshot
@@ -332,7 +332,7 @@ class _Scheduler:
         """
         now = self._timer.now_unix_ms()
         state = snapshot.state or ScheduleState(settled_unix_ms=now)
-        active_run = None if snapshot.schedule.overlap is Overlap.ALLOW else snapshot.standing
+        active_run = None if snapshot.schedule.overlap is Overlap.ALLOW else snapshot.active_run
         planned = plan(
             snapshot.schedule, state, active_run, snapshot.backfill, now, running=snapshot.running
         )
@@ -360,7 +360,7 @@ class _Scheduler:
             )
             # Count the runs as missed, or the schedule would fail at the same scheduled time
             # forever.
-            missed = planned.state.missed + len(planned.fires)
+            missed = planned.state.missed + len(planned.starts)
             planned = Plan(
                 msgspec.structs.replace(planned.state, missed=missed), backfill=planned.backfill
             )
@@ -393,7 +393,7 @@ class _Scheduler:
 
     async def _waits_for_children(self, name: str, planned: Plan) -> bool:
         """Return whether old child jobs block a step of a backfill; if so, check again later."""
-        children = await find_children_blocking_backfill(self._job_space, name, planned.fires)
+        children = await find_children_blocking_backfill(self._job_space, name, planned.starts)
         if children:
             log.warning(
                 "the backfill is waiting for child jobs of an earlier run",
@@ -412,7 +412,7 @@ class _Scheduler:
         Return whether any cancellation was attempted.
         """
         has_tried = False
-        for interval in (interval for interval in planned.fires if interval.is_requested):
+        for interval in (interval for interval in planned.starts if interval.is_requested):
             children = await find_leftover_children(self._job_space, schedule.name, interval)
             # Test the step's conditions first, so that a replaced steward or an outdated plan does
             # not cancel children for a run that will not start.
@@ -440,7 +440,7 @@ class _Scheduler:
         intervals = []
         retries = []
         extra_ops = list[TxnOp]()
-        for interval in planned.fires:
+        for interval in planned.starts:
             failed_run = interval.continues or interval.replaces
             try:
                 if interval.continues:
@@ -456,7 +456,7 @@ class _Scheduler:
                 log.warning("a run cannot be continued", pipeline=failed_run, error=str(error))
                 event = refusal_event(schedule, interval, str(error), now_unix_ms)
                 extra_ops.append(emit(self._tenure.places, event))
-        return evolve(planned, fires=tuple(intervals)), retries, extra_ops
+        return evolve(planned, starts=tuple(intervals)), retries, extra_ops
 
     async def _try_commit(self, txns: Sequence[PendingTxn]) -> list[bool]:
         """Commit transactions as the steward, and return whether each one succeeded.

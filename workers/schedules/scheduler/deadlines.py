@@ -27,8 +27,9 @@ from coord.workers.jobs.run_info import due_text, local_time
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Deadline, MissedDeadline, Schedule, decode, encode
-from coord.workers.schedules.scheduler.runs import RunRecord, has_reached, read_firings, read_runs
+from coord.workers.schedules.scheduler.runs import RunRecord, has_reached, read_runs
 from coord.workers.steward.chore import EarliestDueWatch, Tenure, commit_txns
+from coord.workers.timetable.intervals import read_fired
 
 PAGE_DEADLINES = 64
 _REASONS = {
@@ -120,12 +121,12 @@ async def _build_check_txn(job_space: JobSpace, places: SchedulePlaces, kv: KeyV
     schedule = None if spec is None else decode_schedule(spec.value)
     if schedule is None or deadline.kind not in schedule.deadlines:
         return deletion
-    firings = await read_firings(job_space.client, places, name, deadline.runs_before)
-    matching_runs = [fired for fired in firings if fired.firing.includes(deadline.due_unix_ms)]
+    fired_runs = await read_fired(job_space.client, places.space, name, deadline.runs_before)
+    matching_runs = [fired for fired in fired_runs if fired.firing.includes(deadline.due_unix_ms)]
     runs = await read_runs(job_space, schedule, matching_runs)
     if not (why := await _explain_miss(job_space, deadline, runs)):
         return deletion
-    if not runs and firings and firings[0].number > deadline.runs_before + 1:
+    if not runs and fired_runs and fired_runs[0].number > deadline.runs_before + 1:
         why = "it is no longer in the history; raise keep_runs of the schedule"
     last_miss = None if last_miss_kv is None else decode(last_miss_kv.value, MissedDeadline)
     count = 1 if last_miss is None else last_miss.count + 1

@@ -14,8 +14,9 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.reconcile.kind import decode_record, record_key
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot, unchanged
-from coord.workers.schedules.scheduler.runs import read_firings, read_runs
+from coord.workers.schedules.scheduler.runs import read_runs
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot, unchanged
+from coord.workers.timetable.intervals import read_fired
 from coord.workers.timetable.times import next_due
 
 
@@ -66,7 +67,7 @@ async def read_expiry_unix_ms(job_space: JobSpace, snapshot: ScheduleSnapshot) -
     if state.owed or next_due(schedule.rule, state.settled_unix_ms) is not None:
         return None
     places = SchedulePlaces(job_space.places)
-    latest_runs = await read_firings(job_space.client, places, schedule.name, state.firings - 1)
+    latest_runs = await read_fired(job_space.client, places.space, schedule.name, state.firings - 1)
     for run in await read_runs(job_space, schedule, latest_runs):
         if run.state == "done" and next_due(schedule.rule, run.due_unix_ms) is None:
             due = await _read_next_declared_time(job_space, schedule.name) or 0

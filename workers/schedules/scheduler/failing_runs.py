@@ -7,7 +7,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.run import StageState, decode_run, stages_in
 from coord.workers.schedules.schedule import Overlap
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot
 from coord.workers.steward.chore import Tenure
 from coord.workers.steward.failing_jobs import JOBS_AT_ONCE, retry_early
 
@@ -18,7 +18,7 @@ def find_blocking_run(before: ScheduleSnapshot, after: ScheduleSnapshot) -> str 
         return None
     if after.schedule.overlap in (Overlap.ALLOW, Overlap.CANCEL_OLD):
         return None
-    return after.standing if after.state.settled_unix_ms > before.state.settled_unix_ms else None
+    return after.active_run if after.state.settled_unix_ms > before.state.settled_unix_ms else None
 
 
 async def retry_run_early(tenure: Tenure, run_id: str) -> None:

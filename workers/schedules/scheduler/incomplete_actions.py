@@ -19,7 +19,7 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.schedules.keys import ALL_OR_NOTHING, SchedulePlaces
 from coord.workers.schedules.pauses.stops import has_same_settings
 from coord.workers.schedules.schedule import Edit, decode
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot
 
 
 def find_abandoned_actions(

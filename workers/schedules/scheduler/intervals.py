@@ -10,9 +10,9 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.run_info import RunStatus, local_time
 from coord.workers.schedules.fate_names import FATE_NAMES
 from coord.workers.schedules.schedule import Overlap, StartedId
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
 from coord.workers.schedules.scheduler.pending_intervals import pending_backfill_intervals
 from coord.workers.schedules.scheduler.runs import read_runs
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot
 from coord.workers.timetable.intervals import Fired
 from coord.workers.timetable.ledger import Fate, Ledger
 

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from coord.workers.schedules.schedule import Schedule, ScheduleState
-from coord.workers.schedules.scheduler.pending_intervals import first_owed, is_owed
+from coord.workers.schedules.scheduler.pending_intervals import first_waiting, is_waiting
 from coord.workers.timetable.ledger import Fate, Progress, with_row
 from coord.workers.timetable.times import dues
 
@@ -28,7 +28,9 @@ def with_step_rows(
         rows = with_row(rows, (start_unix_ms, end_unix_ms, Fate.MISSED))
         start_unix_ms = end_unix_ms
     if after.skipped > before.skipped:
-        if (waiting := first_owed(before)) and not is_owed(after, waiting):  # with `cancel_old`
+        if (waiting := first_waiting(before)) and not is_waiting(
+            after, waiting
+        ):  # with `cancel_old`
             rows = with_row(rows, (waiting - 1, waiting, Fate.OVERLAPPED))
         if after.settled_unix_ms > start_unix_ms:
             rows = with_row(rows, (start_unix_ms, after.settled_unix_ms, Fate.OVERLAPPED))

@@ -18,7 +18,7 @@ from coord.workers.gates.conditions import signal_names_of
 from coord.workers.gates.partitions import partition_leaves
 from coord.workers.gates.windows import counted_leaves, success_queues
 from coord.workers.schedules.schedule import Owed, Schedule, ScheduleState
-from coord.workers.schedules.scheduler.pending_intervals import without_first_owed
+from coord.workers.schedules.scheduler.pending_intervals import without_first_waiting
 from coord.workers.timetable.coverage import parse_covers
 from coord.workers.timetable.intervals import Interval
 
@@ -27,7 +27,7 @@ def take_merged(state: ScheduleState, schedule: Schedule) -> tuple[ScheduleState
     """Remove the oldest waiting times that can share a run; return the new state and that run."""
     first = state.owed[0].first
     if not schedule.covers and _counts_successes(schedule):
-        return without_first_owed(state), first
+        return without_first_waiting(state), first
     rule = schedule.rule
     covers = schedule.covers or ("same day" if _waits_for_its_day(schedule) else "")
     coverage = parse_covers(covers) if covers else None
@@ -39,7 +39,7 @@ def take_merged(state: ScheduleState, schedule: Schedule) -> tuple[ScheduleState
 
     first_rule = state.owed[0].rule or rule
     last_unix_ms = first.due_unix_ms
-    state = without_first_owed(state)
+    state = without_first_waiting(state)
     while state.owed:
         span = state.owed[0]
         if span.first.previous_unix_ms != last_unix_ms or not has_same_period(span):
@@ -49,7 +49,7 @@ def take_merged(state: ScheduleState, schedule: Schedule) -> tuple[ScheduleState
             state = replace(state, owed=state.owed[1:])
         else:
             last_unix_ms = span.first.due_unix_ms
-            state = without_first_owed(state)
+            state = without_first_waiting(state)
     if last_unix_ms == first.due_unix_ms:
         return state, first
     return state, replace(first, due_unix_ms=last_unix_ms, merged_from_unix_ms=first.due_unix_ms)

@@ -47,11 +47,11 @@ class Misses(msgspec.Struct, frozen=True):
         """Tell whether a scheduled time lies in the period of these misses."""
         return self.after_unix_ms < due_unix_ms <= self.last_unix_ms
 
-    def left(self, made_up: Set[int]) -> tuple[int, int]:
-        """Return the count and the latest of the misses not in `made_up`; (0, 0) for none."""
-        count = self.count - sum(map(self.covers, made_up))
+    def left(self, requested: Set[int]) -> tuple[int, int]:
+        """Return the count and the latest of the misses not in `requested`; (0, 0) for none."""
+        count = self.count - sum(map(self.covers, requested))
         due = self.last_unix_ms
-        while count > 0 and due in made_up:
+        while count > 0 and due in requested:
             due = previous_due(self.rule, due) or 0
         return (count, due) if count > 0 and due > self.after_unix_ms else (0, 0)
 
@@ -62,13 +62,13 @@ class Missed:
 
     Attributes:
         rows: its outages.
-        made_up: the scheduled times for which a run was requested since.
+        requested: the scheduled times for which a run was requested since.
         older_unix_ms: the last scheduled time that a steward of 0.6.0 has missed; 0 for none.
         day_readers: the number of each late run that has read only its day, by its time.
     """
 
     rows: list[Misses] = Factory(list)
-    made_up: set[int] = Factory(set)
+    requested: set[int] = Factory(set)
     older_unix_ms: int = 0
     day_readers: dict[int, int] = Factory(dict)
 
@@ -77,7 +77,7 @@ class Missed:
 
         `run` lists further scheduled times to treat as having run.
         """
-        remaining = [outage.left({*self.made_up, *run}) for outage in self.rows]
+        remaining = [outage.left({*self.requested, *run}) for outage in self.rows]
         legacy_due = self.older_unix_ms
         if legacy_due not in (0, *run) and not any(
             outage.covers(legacy_due) for outage in self.rows
@@ -100,7 +100,7 @@ def decode_missed(places: SchedulePlaces, kvs: Iterable[KeyValue]) -> dict[str, 
                 elif mark == ["interval"]:  # its key sorts after that of the day
                     missed_by_name[name].day_readers.pop(int(due, 16), None)
                 elif mark:
-                    missed_by_name[name].made_up.add(int(due, 16))
+                    missed_by_name[name].requested.add(int(due, 16))
                 elif outage := decode_as(kv.value, Misses):
                     missed_by_name[name].rows.append(outage)
             elif last_miss := decode(kv.value, Interval):
@@ -163,7 +163,7 @@ def build_moved_miss_ops(
     has_no_misses = ops.missing(places.misses(name), prefix=True)
     for occurrence in occurrences:
         if occurrence.was_unix_ms <= now_unix_ms < occurrence.due_unix_ms:
-            mark = ops.put(places.made_up(name, occurrence.was_unix_ms))
+            mark = ops.put(places.miss_requested(name, occurrence.was_unix_ms))
             yield mark if adds_misses else ops.txn([has_no_misses], [], [mark])
             yield ops.delete(places.space.expired_due(name, occurrence.was_unix_ms))
 
@@ -198,5 +198,5 @@ def build_catch_up_ops(
             [ops.value(legacy_key, "==", encode(Interval(due, Cause.DUE)))],
             [ops.delete(legacy_key)],
         )
-        yield ops.txn([has_no_misses], [], [ops.put(places.made_up(name, due))])
+        yield ops.txn([has_no_misses], [], [ops.put(places.miss_requested(name, due))])
         yield ops.delete(places.space.expired_due(name, due))

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.schedules.schedule import Backfill, Owed, Rule, ScheduleState
-from coord.workers.schedules.scheduler.pending_intervals import first_owed
+from coord.workers.schedules.scheduler.pending_intervals import first_waiting
 from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.times import interval_start
 
@@ -34,7 +34,7 @@ def with_old_fields(state: ScheduleState) -> ScheduleState:
     intervals = (*(span.first for span in state.owed[:1]), *filter(None, [state.coming]))
     return replace(
         state,
-        buffered_unix_ms=first_owed(state),
+        buffered_unix_ms=first_waiting(state),
         is_backfilling=state.is_last_run_for_the_past,
         interval_starts=tuple(_starts_by_due(intervals).items()),
     )

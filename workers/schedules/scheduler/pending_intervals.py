@@ -33,12 +33,12 @@ def interval_of(state: ScheduleState, rule: Rule, due_unix_ms: int, cause: Cause
     return Interval(due_unix_ms, cause, previous_unix_ms=interval_start(rule, due_unix_ms))
 
 
-def with_owed(
+def with_waiting(
     state: ScheduleState, rule: Rule, first_unix_ms: int, last_unix_ms: int
 ) -> ScheduleState:
     """Return the state with an inclusive range of times appended to the waiting runs.
 
-    Waiting runs are called "owed". Each `Owed` record is a "span" of consecutive times.
+    They are stored in `ScheduleState.owed`, with one "span" for consecutive times.
     """
     first_interval = interval_of(state, rule, first_unix_ms, Cause.BUFFERED)
     earlier_spans = state.owed
@@ -59,12 +59,12 @@ def with_owed(
     )
 
 
-def first_owed(state: ScheduleState) -> int:
+def first_waiting(state: ScheduleState) -> int:
     """Return the scheduled time that has waited longest; 0 for none."""
     return state.owed[0].first.due_unix_ms if state.owed else 0
 
 
-def without_first_owed(state: ScheduleState) -> ScheduleState:
+def without_first_waiting(state: ScheduleState) -> ScheduleState:
     """Return the state without the scheduled time that has waited longest."""
     span = state.owed[0]
     remaining_spans = state.owed[1:]
@@ -76,12 +76,12 @@ def without_first_owed(state: ScheduleState) -> ScheduleState:
     return replace(state, owed=remaining_spans)
 
 
-def with_only_first_owed(state: ScheduleState) -> ScheduleState:
+def with_only_first_waiting(state: ScheduleState) -> ScheduleState:
     """Return a state in which all waiting scheduled times but the first are dropped."""
     if not state.owed:
         return state
-    first = Owed(state.owed[0].first, first_owed(state))
-    return replace(state, owed=(first,), skipped=state.skipped + count_owed(state) - 1)
+    first = Owed(state.owed[0].first, first_waiting(state))
+    return replace(state, owed=(first,), skipped=state.skipped + count_waiting(state) - 1)
 
 
 def without_skipped(state: ScheduleState, skips: Sequence[Gap]) -> ScheduleState:
@@ -109,7 +109,7 @@ def without_skipped(state: ScheduleState, skips: Sequence[Gap]) -> ScheduleState
     return replace(state, owed=tuple(spans), coming=coming)
 
 
-def count_owed(state: ScheduleState) -> int:
+def count_waiting(state: ScheduleState) -> int:
     """Return the number of scheduled times that wait."""
     return sum(
         1
@@ -122,14 +122,14 @@ def count_owed(state: ScheduleState) -> int:
     )
 
 
-def owed_due_times(state: ScheduleState) -> Iterator[int]:
+def waiting_times(state: ScheduleState) -> Iterator[int]:
     """Yield all scheduled times that wait."""
     for span in state.owed:
         yield span.first.due_unix_ms
         yield from dues(span.rule, span.first.due_unix_ms, span.last_unix_ms) if span.rule else ()
 
 
-def is_owed(state: ScheduleState, due_unix_ms: int) -> bool:
+def is_waiting(state: ScheduleState, due_unix_ms: int) -> bool:
     """Tell whether a scheduled time of the schedule waits."""
     return any(span.first.due_unix_ms <= due_unix_ms <= span.last_unix_ms for span in state.owed)
 

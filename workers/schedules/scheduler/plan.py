@@ -38,13 +38,13 @@ from coord.workers.schedules.scheduler.merging import take_merged
 from coord.workers.schedules.scheduler.pending_intervals import (
     SPANS_MAX,
     advance_backfill,
-    first_owed,
+    first_waiting,
     interval_of,
-    owed_due_times,
     pending_backfill_intervals,
-    with_only_first_owed,
-    with_owed,
-    without_first_owed,
+    waiting_times,
+    with_only_first_waiting,
+    with_waiting,
+    without_first_waiting,
     without_skipped,
 )
 from coord.workers.timetable.intervals import Interval
@@ -52,8 +52,8 @@ from coord.workers.timetable.relative_time import resolve_relative
 from coord.workers.timetable.times import (
     count_due_times,
     dues,
-    fire_unix_ms,
     interval_start,
+    jittered_unix_ms,
     late_skips,
     next_due,
     previous_due,
@@ -70,7 +70,7 @@ class Plan:
 
     Attributes:
         state: the state afterwards.
-        fires: the intervals to start runs for.
+        starts: the intervals to start runs for.
         cancel: whether to cancel the previous job, which has not ended.
         backfill: the rest of the current backfill, None if it is done; unchanged if this step is
             not part of it.
@@ -78,7 +78,7 @@ class Plan:
     """
 
     state: ScheduleState
-    fires: tuple[Interval, ...] = ()
+    starts: tuple[Interval, ...] = ()
     cancel: bool = False
     backfill: Backfill | None = None
     missed_unix_ms: int = field(default=0, eq=False)
@@ -87,7 +87,7 @@ class Plan:
 def plan(
     schedule: Schedule,
     state: ScheduleState,
-    standing: str | None,
+    active_run: str | None,
     backfill: Backfill | None,
     now_unix_ms: int,
     *,
@@ -98,16 +98,16 @@ def plan(
     Args:
         schedule: the schedule.
         state: its state so far.
-        standing: its job that has not ended; None if there is none, or if overlap is allowed.
+        active_run: its job that has not ended; None if there is none, or if overlap is allowed.
         backfill: the requested backfill, if any.
         now_unix_ms: the current time.
         running: the number of runs that hold its unique key, of which a backfill can have several.
     """
-    regular_step = _plan_regular_step(schedule, state, standing, now_unix_ms)
+    regular_step = _plan_regular_step(schedule, state, active_run, now_unix_ms)
     if backfill is None:
         return regular_step
     backfill_step = _plan_backfill_step(
-        schedule, state, backfill, max(running, standing is not None)
+        schedule, state, backfill, max(running, active_run is not None)
     )
     # Alternate, or a schedule that always has a run waiting would starve the backfill.
     is_backfill_turn = (
@@ -133,7 +133,7 @@ def _plan_regular_step(
         return _plan_merge(schedule, state, active_run, now_unix_ms)
     if state.owed and (active_run is None or schedule.overlap is Overlap.ALLOW):
         new_state = msgspec.structs.replace(
-            without_first_owed(state), asked_to_end="", skipped_in_a_row=0
+            without_first_waiting(state), asked_to_end="", skipped_in_a_row=0
         )
         return Plan(new_state, (state.owed[0].first,))
     corrected_state = _reset_if_settled_ahead(state, now_unix_ms)
@@ -143,7 +143,7 @@ def _plan_regular_step(
         step = _decide_ready_times(schedule, corrected_state, active_run, now_unix_ms)
     new_state = step.state
     # Cancel a pipeline again at each scheduled time, since its cleanup may wait forever.
-    is_asked_again = bool(schedule.pipeline) and first_owed(new_state) != first_owed(state)
+    is_asked_again = bool(schedule.pipeline) and first_waiting(new_state) != first_waiting(state)
     cancel = (
         active_run is not None
         and not state.is_last_run_for_the_past
@@ -161,7 +161,7 @@ def wake_unix_ms(schedule: Schedule, state: ScheduleState) -> int | None:
     if schedule.paused:
         return None
     due = next_due(schedule.rule, state.settled_unix_ms)
-    return None if due is None else fire_unix_ms(schedule, due)
+    return None if due is None else jittered_unix_ms(schedule, due)
 
 
 def is_settled_ahead(state: ScheduleState, now_unix_ms: int) -> bool:
@@ -182,8 +182,8 @@ def after_edit(
     """Return the state to write with an edit.
 
     A rule applies from its own edit until the next one. Earlier scheduled times that have not run
-    are missed, and a pause has no scheduled times. With `MERGE`, the former are owed instead, and
-    with `QUEUE_ALL` both. An overdue occurrence is either owed or postponed, never both.
+    are missed, and a pause has no scheduled times. With `MERGE`, the former wait instead, and
+    with `QUEUE_ALL` both. An overdue occurrence either waits or is postponed, never both.
 
     Args:
         old: the schedule before the edit; None if there was none.
@@ -199,15 +199,15 @@ def after_edit(
         return ScheduleState(settled_unix_ms=now_unix_ms)
     was_active = old is not None and not old.paused
     will_be_active = new is not None and not new.paused
-    state = _drop_unwanted_owed(state, new)
+    state = _drop_unwanted_waiting(state, new)
     if old and new and _changes_only_other_days(old, new, state, now_unix_ms):
         skips = late_skips(old.rule, new.rule, max(now_unix_ms, state.settled_unix_ms))
         state = _join_intervals(state, old, new.rule)
         return without_skipped(state, skips) if skips else state
     missed = state.missed
-    if old and new and old.runs_however_late and (was_active or old.owes_pauses):
+    if old and new and old.runs_however_late and (was_active or old.runs_paused_times):
         is_like_before = new.runs_however_late and (
-            new.owes_pauses if old.owes_pauses else will_be_active
+            new.runs_paused_times if old.runs_paused_times else will_be_active
         )
         if old.rule == new.rule and is_like_before:
             return state
@@ -216,7 +216,7 @@ def after_edit(
             for moved in occurrences
         )
         if new.overlap is not Overlap.CANCEL_OLD and not is_postponed:
-            state = _owe_until(state, old.rule, now_unix_ms)
+            state = _queue_until(state, old.rule, now_unix_ms)
         if len(state.owed) >= SPANS_MAX:
             raise Refused(f"runs of {SPANS_MAX} earlier rules are pending; let them run first")
     if (
@@ -227,7 +227,7 @@ def after_edit(
     ):
         return state
     # The old rule's undecided times up to now will never run.
-    if old is not None and (was_active or old.owes_pauses):
+    if old is not None and (was_active or old.runs_paused_times):
         missed += count_due_times(old.rule, state.settled_unix_ms, now_unix_ms)
     # Never go back: if the editor's clock is behind the steward's, runs would start twice.
     settled_unix_ms = max(state.settled_unix_ms, now_unix_ms)
@@ -259,25 +259,25 @@ def _changes_only_other_days(
     )
 
 
-def _drop_unwanted_owed(state: ScheduleState, new: Schedule | None) -> ScheduleState:
+def _drop_unwanted_waiting(state: ScheduleState, new: Schedule | None) -> ScheduleState:
     """Drop the waiting runs that a removal or the new overlap policy does not allow."""
     if new is None or new.overlap is Overlap.CANCEL_OLD:
-        state = with_only_first_owed(state)
-    may_wait = state.holder or len(list(islice(owed_due_times(state), 2))) > 1
+        state = with_only_first_waiting(state)
+    may_wait = state.holder or len(list(islice(waiting_times(state), 2))) > 1
     if state.owed and (new is None or (new.overlap is Overlap.SKIP and not may_wait)):
         return msgspec.structs.replace(
-            _count_overlap(state, first_owed(state)), owed=(), asked_to_end=""
+            _count_overlap(state, first_waiting(state)), owed=(), asked_to_end=""
         )
     return state
 
 
-def _owe_until(state: ScheduleState, rule: Rule, until_unix_ms: int) -> ScheduleState:
+def _queue_until(state: ScheduleState, rule: Rule, until_unix_ms: int) -> ScheduleState:
     """Return the state with all undecided times up to `until_unix_ms` waiting to run."""
     first = next_due(rule, state.settled_unix_ms)
     if first is None or first > until_unix_ms:
         return state
     last = previous_due(rule, until_unix_ms + 1) or first
-    return msgspec.structs.replace(with_owed(state, rule, first, last), settled_unix_ms=last)
+    return msgspec.structs.replace(with_waiting(state, rule, first, last), settled_unix_ms=last)
 
 
 def _plan_queue_all(
@@ -290,7 +290,9 @@ def _plan_queue_all(
     if active_run is None:
         new_state = msgspec.structs.replace(state, settled_unix_ms=times[0])
         return Plan(new_state, (interval_of(state, schedule.rule, times[0], Cause.DUE),))
-    return Plan(_owe_until(state, schedule.rule, max(times[-1], now_unix_ms - schedule.jitter_ms)))
+    return Plan(
+        _queue_until(state, schedule.rule, max(times[-1], now_unix_ms - schedule.jitter_ms))
+    )
 
 
 def _plan_merge(
@@ -299,7 +301,7 @@ def _plan_merge(
     """Plan a `MERGE` step: let all ready times wait, and start one run for the oldest of them."""
     state = _reset_if_settled_ahead(old_state, now_unix_ms)
     if times := _ready_times(schedule, state, now_unix_ms):
-        state = _owe_until(state, schedule.rule, max(times[-1], now_unix_ms - schedule.jitter_ms))
+        state = _queue_until(state, schedule.rule, max(times[-1], now_unix_ms - schedule.jitter_ms))
     if active_run is not None or not state.owed:
         return Plan(state) if state != old_state else None
     state, interval = take_merged(state, schedule)
@@ -310,7 +312,7 @@ def _plan_merge(
 
 def _join_intervals(state: ScheduleState, schedule: Schedule, new_rule: Rule) -> ScheduleState:
     """Let the first interval of a new rule begin where the last one of the old rule ends."""
-    if not (state.firings or state.owed or schedule.owes_all):
+    if not (state.firings or state.owed or schedule.needs_every_run):
         return state  # the old rule has had no interval
     old_rule = unpaused(schedule.rule)
     new_rule = unpaused(new_rule)
@@ -402,16 +404,16 @@ def _decide_ready_times(
         # If the list was cut off at DUE_TIMES_MAX, its last time may not be the latest.
         times = times[-1:] if len(times) < DUE_TIMES_MAX else []
     missed_unix_ms = state.settled_unix_ms if state.missed > old_state.missed else 0
-    fires: list[Interval] = []
+    starts: list[Interval] = []
     is_occupied = active_run is not None
     overlap = schedule.overlap
     if overlap is Overlap.SKIP and is_occupied and state.is_last_run_for_the_past:
         overlap = Overlap.QUEUE
     for due in times:
-        if fires and schedule.overlap is Overlap.ALLOW and is_large(schedule):
+        if starts and schedule.overlap is Overlap.ALLOW and is_large(schedule):
             break
         state = msgspec.structs.replace(state, settled_unix_ms=due)
-        late_ms = now_unix_ms - fire_unix_ms(schedule, due)
+        late_ms = now_unix_ms - jittered_unix_ms(schedule, due)
         # A run that would only expire must not take the place of a later run that is in time.
         would_displace_later_run = 0 < schedule.expires_ms < late_ms and due != times[-1]
         if late_ms > schedule.catch_up_ms or (
@@ -420,16 +422,16 @@ def _decide_ready_times(
             state = msgspec.structs.replace(state, missed=state.missed + 1)
             missed_unix_ms = due
         elif schedule.overlap is Overlap.ALLOW or not is_occupied:
-            fires.append(interval_of(state, schedule.rule, due, Cause.DUE))
+            starts.append(interval_of(state, schedule.rule, due, Cause.DUE))
             is_occupied = True
             state = msgspec.structs.replace(state, skipped_in_a_row=0)
-        elif not fires and _is_delayed_by_past_run(schedule, state, due):
-            state = with_owed(state, schedule.rule, due, due)
+        elif not starts and _is_delayed_by_past_run(schedule, state, due):
+            state = with_waiting(state, schedule.rule, due, due)
         else:
             holder = state.holder if state.is_last_run_for_the_past else None
             state = msgspec.structs.replace(state, holder=holder)
             state = _apply_overlap_policy(overlap, state, schedule.rule, due)
-    return Plan(state, tuple(fires), missed_unix_ms=missed_unix_ms)
+    return Plan(state, tuple(starts), missed_unix_ms=missed_unix_ms)
 
 
 def _is_delayed_by_past_run(schedule: Schedule, state: ScheduleState, due_unix_ms: int) -> bool:
@@ -453,8 +455,8 @@ def _apply_overlap_policy(
     if overlap is Overlap.SKIP or (state.owed and overlap is not Overlap.CANCEL_OLD):
         return _count_overlap(state, due_unix_ms)
     if state.owed:
-        state = without_first_owed(_count_overlap(state, first_owed(state)))
-    return with_owed(state, rule, due_unix_ms, due_unix_ms)
+        state = without_first_waiting(_count_overlap(state, first_waiting(state)))
+    return with_waiting(state, rule, due_unix_ms, due_unix_ms)
 
 
 def _count_overlap(state: ScheduleState, due_unix_ms: int) -> ScheduleState:
@@ -482,7 +484,7 @@ def _ready_times(schedule: Schedule, state: ScheduleState, now_unix_ms: int) -> 
     """Return up to `DUE_TIMES_MAX` undecided times whose jitter has elapsed, earliest first."""
     ready_times: list[int] = []
     for due in dues(schedule.rule, state.settled_unix_ms, now_unix_ms):
-        if len(ready_times) == DUE_TIMES_MAX or fire_unix_ms(schedule, due) > now_unix_ms:
+        if len(ready_times) == DUE_TIMES_MAX or jittered_unix_ms(schedule, due) > now_unix_ms:
             break
         ready_times.append(due)
     return ready_times

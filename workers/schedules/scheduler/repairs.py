@@ -42,7 +42,6 @@ from coord.workers.pipelines.run import RunState, decode_run
 from coord.workers.pipelines.run_steps import detect_recorded_steps, read_step_notes
 from coord.workers.pipelines.spec import Stage
 from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
 from coord.workers.schedules.scheduler.intervals import FAILED, IntervalRecord
 from coord.workers.schedules.scheduler.pending_intervals import pending_backfill_intervals
 from coord.workers.schedules.scheduler.replaced_runs import read_children_by_due
@@ -55,6 +54,7 @@ from coord.workers.schedules.scheduler.rerun_decision import (
     decide,
 )
 from coord.workers.schedules.scheduler.runs import read_runs
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot
 from coord.workers.timetable.intervals import (
     NO_PIPELINE,
     Cause,
@@ -88,7 +88,7 @@ class Repairs:
         self,
         job_space: JobSpace,
         snapshot: ScheduleSnapshot,
-        firings: Sequence[Fired],
+        fired_runs: Sequence[Fired],
         codecs: Codecs | None,
         request: Rerun,
     ) -> None:
@@ -97,11 +97,11 @@ class Repairs:
         self._schedule = snapshot.schedule
         self._codecs = codecs
         self._request = evolve(request, selects=())  # its caller has selected the intervals
-        self._last_run_by_due = last_runs(firings)
+        self._last_run_by_due = last_runs(fired_runs)
         self._runs = list(self._last_run_by_due.values())
         self._earlier_runs_by_due: dict[int, list[Fired]] = {}
         """For each scheduled time, its runs before the last."""
-        for fired in firings:
+        for fired in fired_runs:
             due = fired.firing.due_unix_ms
             if not fired.firing.is_for_now and fired is not self._last_run_by_due.get(due):
                 self._earlier_runs_by_due.setdefault(due, []).append(fired)

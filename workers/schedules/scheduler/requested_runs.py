@@ -38,13 +38,6 @@ from coord.workers.jobs.operations.receipts import Receipts, created_id
 from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.schedules.checks import as_editor
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.scheduler.firing import (
-    ScheduleSnapshot,
-    no_new_backfill,
-    read_schedule,
-    run_now,
-    unchanged,
-)
 from coord.workers.schedules.scheduler.repairs import prepare_continuation
 from coord.workers.schedules.scheduler.replaced_runs import (
     build_supersede_ops,
@@ -55,6 +48,13 @@ from coord.workers.schedules.scheduler.replaced_runs import (
     with_cancellation,
 )
 from coord.workers.schedules.scheduler.spawned_jobs import resume_spawned_jobs
+from coord.workers.schedules.scheduler.starting import (
+    ScheduleSnapshot,
+    no_new_backfill,
+    read_schedule,
+    run_now,
+    unchanged,
+)
 from coord.workers.schedules.scheduler.stored_form import encode_state
 from coord.workers.schedules.scheduler.unfinished_runs import (
     StoppedRuns,
@@ -387,8 +387,8 @@ async def _check_is_last_run(
     job_space: JobSpace, snapshot: ScheduleSnapshot, interval: Interval, run_id: str
 ) -> None:
     """Raise Refused unless the request is for the whole last run of its scheduled time."""
-    firings = await read_fired(job_space.client, job_space.places, snapshot.schedule.name)
-    last_run = last_runs(fired for fired in firings if fired.job_id != NO_PIPELINE).get(
+    fired_runs = await read_fired(job_space.client, job_space.places, snapshot.schedule.name)
+    last_run = last_runs(fired for fired in fired_runs if fired.job_id != NO_PIPELINE).get(
         interval.due_unix_ms
     )
     if interval.stage or last_run is None or last_run.job_id != run_id:

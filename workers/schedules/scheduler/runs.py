@@ -12,7 +12,7 @@ from datetime import datetime
 from attrs import frozen
 
 from coord.protocol.model import KeyValue
-from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.tracebacks import short_headline
@@ -28,7 +28,6 @@ from coord.workers.pipelines.keys import group_of
 from coord.workers.pipelines.lookup import read_pipeline
 from coord.workers.pipelines.results import endings
 from coord.workers.pipelines.run import RUN_ENDED, Run
-from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import (
     Cause,
     DeadlineKind,
@@ -37,7 +36,7 @@ from coord.workers.schedules.schedule import (
     decode,
 )
 from coord.workers.steward.bulk_reads import read_neighbours
-from coord.workers.timetable.intervals import PAGE_RUNS, Fired, read_fired, started_id
+from coord.workers.timetable.intervals import PAGE_RUNS, Fired, started_id
 
 JOBS_SAMPLED = 16  # how many jobs of a stage are read to tell whether it has begun
 _UNKNOWN = RunOutcome("unknown")
@@ -92,27 +91,20 @@ class RunRecord:
         return self.state not in ("waiting", "running")
 
 
-async def read_firings(
-    client: KeyStore, places: SchedulePlaces, name: str, after: int = 0
-) -> list[Fired]:
-    """Return the start records of a schedule's runs numbered above `after`, oldest first."""
-    return await read_fired(client, places.space, name, after)
-
-
 async def read_runs(
-    job_space: JobSpace, schedule: Schedule, firings: Sequence[Fired]
+    job_space: JobSpace, schedule: Schedule, fired_runs: Sequence[Fired]
 ) -> list[RunRecord]:
     """Return the current state of each run in `firings`, in the same order."""
-    return await read_runs_of(job_space, schedule.name, schedule.rule.zone, firings)
+    return await read_runs_of(job_space, schedule.name, schedule.rule.zone, fired_runs)
 
 
 async def read_runs_of(
-    job_space: JobSpace, name: str, zone: str, firings: Sequence[Fired]
+    job_space: JobSpace, name: str, zone: str, fired_runs: Sequence[Fired]
 ) -> list[RunRecord]:
     """Like `read_runs`, for a schedule that need not exist any more."""
     runs: list[RunRecord] = []
-    for offset in range(0, len(firings), PAGE_RUNS):
-        page = firings[offset : offset + PAGE_RUNS]
+    for offset in range(0, len(fired_runs), PAGE_RUNS):
+        page = fired_runs[offset : offset + PAGE_RUNS]
         keys = [job_space.places.run_outcome(name, fired.number) for fired in page]
         with_outcomes = zip(page, await read_neighbours(job_space.client, keys), strict=True)
         runs += await asyncio.gather(

@@ -55,8 +55,8 @@ async def find_resumable_run(
     Raises:
         Refused: there is no such run, it has no such jobs, or they might be sent twice.
     """
-    firings = await read_fired(job_space.client, job_space.places, name)
-    candidates = [fired for fired in firings if run_id in ("", fired.job_id)]
+    fired_runs = await read_fired(job_space.client, job_space.places, name)
+    candidates = [fired for fired in fired_runs if run_id in ("", fired.job_id)]
     progresses = await read_progress(job_space, [_key_of(name, fired) for fired in candidates])
     found = [pair for pair in zip(candidates, progresses, strict=True) if pair[1]]
     if not found:
@@ -67,7 +67,7 @@ async def find_resumable_run(
     if not (progress.stopped if kind == "stopped" else progress.failed):
         raise Refused(f"run {fired.job_id} of {name} has no {kind} jobs: {progress}")
     occurrence = fired.firing.occurrence_unix_ms
-    for later in firings:
+    for later in fired_runs:
         if (
             occurrence
             and later.number > fired.number

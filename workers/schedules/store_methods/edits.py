@@ -34,7 +34,7 @@ from coord.workers.schedules.scheduler.expiry import (
     build_expiry_txn,
     read_expiry_unix_ms,
 )
-from coord.workers.schedules.scheduler.firing import read_schedule
+from coord.workers.schedules.scheduler.starting import read_schedule
 from coord.workers.schedules.settings import checked_settings, with_entries, with_settings
 from coord.workers.schedules.store_methods.reads import ScheduleReads
 

@@ -48,10 +48,10 @@ from coord.workers.schedules.schedule import (
     Schedule,
     ScheduleState,
 )
-from coord.workers.schedules.scheduler.firing import read_schedule
 from coord.workers.schedules.scheduler.older_states import with_old_fields
 from coord.workers.schedules.scheduler.plan import wake_unix_ms
 from coord.workers.schedules.scheduler.runs import RunRecord
+from coord.workers.schedules.scheduler.starting import read_schedule
 from coord.workers.schedules.scheduler.stored_form import decode_state
 from coord.workers.timetable.times import dues
 

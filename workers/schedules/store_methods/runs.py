@@ -21,7 +21,7 @@ from coord.workers.schedules import stop_runs
 from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.edits.history import last_schedule
 from coord.workers.schedules.edits.occurrence_status import read_series
-from coord.workers.schedules.keys import FIRINGS_KEPT
+from coord.workers.schedules.keys import KEPT_RUNS_MIN
 from coord.workers.schedules.manual_runs import days, lookup, run_arguments, single_run
 from coord.workers.schedules.manual_runs.lookup import known_schedule
 from coord.workers.schedules.manual_runs.run_arguments import Day
@@ -34,23 +34,23 @@ from coord.workers.schedules.schedule import (
     StartedId,
     decode,
 )
-from coord.workers.schedules.scheduler.firing import active_job
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
 from coord.workers.schedules.scheduler.outdated import with_outdated
 from coord.workers.schedules.scheduler.requested_runs import request_stop
-from coord.workers.schedules.scheduler.runs import RunRecord, read_firings, read_runs
+from coord.workers.schedules.scheduler.runs import RunRecord, read_runs
 from coord.workers.schedules.scheduler.spawned_jobs import (
     find_resumable_run,
     resume_spawned_jobs,
     with_progress,
 )
+from coord.workers.schedules.scheduler.starting import active_job
 from coord.workers.schedules.scheduler.unfinished_runs import (
     ALL_RUNS,
     StoppedRuns,
     read_unfinished_runs,
 )
 from coord.workers.schedules.store_methods.reads import ScheduleReads
-from coord.workers.timetable.intervals import Fired, decode_fired, started_id
+from coord.workers.timetable.intervals import Fired, decode_fired, read_fired, started_id
 from coord.workers.timetable.times import iso
 
 
@@ -336,9 +336,9 @@ class ScheduleRuns(ScheduleReads):
         """
         check_whole("limit", limit, 1, 2**31)
         schedule = (await self.find(name)).schedule
-        firings = await self._last_firings(name, limit)
+        fired_runs = await self._last_runs(name, limit)
         job_space = self.job_space
-        runs = await read_runs(job_space, schedule, firings)
+        runs = await read_runs(job_space, schedule, fired_runs)
         return tuple(await with_progress(job_space, name, runs))
 
     async def intervals(
@@ -407,7 +407,7 @@ class ScheduleRuns(ScheduleReads):
 
     async def firings(self, name: str) -> tuple[Fired, ...]:
         """Return the last ten jobs a schedule enqueued, oldest first; see also `runs`."""
-        return await self._last_firings(check_name("schedule", name), FIRINGS_KEPT)
+        return await self._last_runs(check_name("schedule", name), KEPT_RUNS_MIN)
 
     async def new_firings(self, name: str) -> AsyncGenerator[Fired]:
         """Yield each job that a schedule enqueues from now on."""
@@ -425,8 +425,8 @@ class ScheduleRuns(ScheduleReads):
         """Start a run with the options in `given`, and record it in the activity log."""
         return await single_run.run(context, name, **given)
 
-    async def _last_firings(self, name: str, limit: int) -> tuple[Fired, ...]:
+    async def _last_runs(self, name: str, limit: int) -> tuple[Fired, ...]:
         kv = only(await self.client.get(self.places.state(name)))
         state = None if kv is None else decode(kv.value, ScheduleState)
         after = 0 if state is None else state.firings - limit
-        return tuple(await read_firings(self.client, self.places, name, after))[-limit:]
+        return tuple(await read_fired(self.client, self.places.space, name, after))[-limit:]

@@ -98,7 +98,11 @@ async def read_replacing_schedule(job_space: JobSpace, job: Job) -> Schedule | N
         return None
     kv = only(await job_space.client.get(SchedulePlaces(job_space.places).spec(run.schedule)))
     schedule = decode_schedule(kv.value) if kv else None
-    if schedule is None or schedule.owes_all or is_paused(schedule, job_space.timer.now_unix_ms()):
+    if (
+        schedule is None
+        or schedule.needs_every_run
+        or is_paused(schedule, job_space.timer.now_unix_ms())
+    ):
         return None
     return schedule
 

@@ -27,8 +27,8 @@ from coord.workers.jobs.fields.encoded import SEAL
 from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.recovery.bulk_retry import replay_unseen
 from coord.workers.schedules.schedule import Cause, ScheduleState
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot, job_of
 from coord.workers.schedules.scheduler.plan import plan
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot, job_of
 from coord.workers.timetable.intervals import Interval
 
 MINUTE_MS = 60_000
@@ -185,7 +185,7 @@ def test_an_expired_scheduled_time_does_not_displace_one_that_is_in_time():
     schedule = Schedule("s", Job("push"), rule, overlap=Overlap.SKIP, expires_ms=5 * MINUTE_MS)
     step = plan(schedule, ScheduleState(1), None, None, 42 * MINUTE_MS)
     assert step is not None
-    assert ([it.due_unix_ms for it in step.fires], step.state.missed) == ([40 * MINUTE_MS], 3)
+    assert ([it.due_unix_ms for it in step.starts], step.state.missed) == ([40 * MINUTE_MS], 3)
 
 
 @pytest.mark.parametrize(("force", "sent"), [(False, []), (True, ["1 euro"])])

@@ -8,7 +8,7 @@ import pytest
 from coord.testing.local import settle
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.schedule import Cron, Overlap, Schedule
-from coord.workers.schedules.scheduler.pending_intervals import owed_due_times
+from coord.workers.schedules.scheduler.pending_intervals import waiting_times
 from coord.workers.timetable.times import parse_time
 from simulation.jobs.harness.faulty_client import Fault
 from simulation.jobs.harness.schedule_world import START_UNIX_MS, ScheduleWorld, in_world
@@ -64,7 +64,7 @@ async def _check(world: ScheduleWorld) -> None:
     state = (await world.schedules.find("b")).state
     fired = [each.firing.due_unix_ms for each in await world.schedules.firings("b")]
     assert (len(fired), len(set(fired))) == (state.firings, state.firings)
-    buffered = len(list(owed_due_times(state)))
+    buffered = len(list(waiting_times(state)))
     runs = [each.firing for each in await world.schedules.firings("b")]
     started = sum(run.includes(due) for run in runs for due in map(parse_time, FOUR_DUES))
     assert started + state.skipped + state.missed + buffered == len(FOUR_DUES)

@@ -17,8 +17,8 @@ from coord.workers.timetable.times import (
     check_line,
     count_due_times,
     dues,
-    fire_unix_ms,
     iso,
+    jittered_unix_ms,
     next_due,
     parse_time,
 )
@@ -259,8 +259,8 @@ def test_jitter_is_the_same_each_time_within_bounds_and_keeps_the_order(
 ) -> None:
     schedule = Schedule("s", Job("f"), Every(interval_ms=interval_ms), jitter_ms=jitter_ms)
     times = list(islice(dues(schedule.rule, after_ms, FAR), 4))
-    fires = [fire_unix_ms(schedule, due) for due in times]
-    assert fires == [fire_unix_ms(schedule, due) for due in times]
+    fires = [jittered_unix_ms(schedule, due) for due in times]
+    assert fires == [jittered_unix_ms(schedule, due) for due in times]
     for due, fire, following in zip(times, fires, times[1:], strict=False):
         assert due <= fire <= due + jitter_ms
         assert fire < following
@@ -268,7 +268,7 @@ def test_jitter_is_the_same_each_time_within_bounds_and_keeps_the_order(
 
 def test_jitter_spreads_schedules_of_one_time() -> None:
     fires = {
-        fire_unix_ms(Schedule(f"s{n}", Job("f"), Cron("0 3 * * *"), jitter_ms=3_600_000), 0)
+        jittered_unix_ms(Schedule(f"s{n}", Job("f"), Cron("0 3 * * *"), jitter_ms=3_600_000), 0)
         for n in range(100)
     }
     assert len(fires) > 90

@@ -25,7 +25,7 @@ from coord.workers.schedules.schedule import (
     decode,
     encode,
 )
-from coord.workers.schedules.scheduler.pending_intervals import SPANS_MAX, owed_due_times
+from coord.workers.schedules.scheduler.pending_intervals import SPANS_MAX, waiting_times
 from coord.workers.schedules.scheduler.plan import after_edit, plan
 from coord.workers.schedules.scheduler.stored_form import (
     decode_backfill,
@@ -193,7 +193,7 @@ def test_all_scheduled_times_wait_behind_a_backfill() -> None:
     )
     step = plan(schedule, state, "running", None, 3_000)
     assert step is not None
-    assert (list(owed_due_times(step.state)), step.state.skipped) == ([2_000, 3_000], 0)
+    assert (list(waiting_times(step.state)), step.state.skipped) == ([2_000, 3_000], 0)
 
 
 def _fail_for_other_regions(kit: Kit) -> None:

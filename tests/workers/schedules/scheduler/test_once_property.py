@@ -26,7 +26,7 @@ from coord.workers.schedules.schedule import (
     Rule,
     Schedule,
 )
-from coord.workers.schedules.scheduler.pending_intervals import owed_due_times
+from coord.workers.schedules.scheduler.pending_intervals import waiting_times
 from coord.workers.timetable.times import dues, parse_time
 from simulation.jobs.harness.faulty_client import Fault
 from simulation.jobs.harness.schedule_world import ScheduleWorld
@@ -90,7 +90,7 @@ class _Books:
         assert len(set(fired)) == len(fired), "fired twice"
         assert set(fired) <= set(expected), "fired what was not due"
         state = (await self.world.schedules.find("s")).state
-        buffered = len(list(owed_due_times(state)))
+        buffered = len(list(waiting_times(state)))
         assert state.firings == len(jobs)
         assert len(fired) + state.skipped + state.missed + buffered == len(expected)
 

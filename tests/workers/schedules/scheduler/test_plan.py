@@ -18,7 +18,7 @@ from coord.workers.schedules.schedule import (
     Schedule,
     ScheduleState,
 )
-from coord.workers.schedules.scheduler.pending_intervals import owed_due_times
+from coord.workers.schedules.scheduler.pending_intervals import waiting_times
 from coord.workers.schedules.scheduler.plan import (
     AHEAD_MS_MAX,
     DUE_TIMES_MAX,
@@ -49,7 +49,7 @@ def test_nothing_is_to_do_before_the_next_scheduled_time() -> None:
     assert wake_unix_ms(SECONDLY, state) == 6_000
     made = plan(SECONDLY, state, None, None, 6_000)
     assert made is not None
-    assert (made.fires, made.state) == (
+    assert (made.starts, made.state) == (
         (Interval(6_000, Cause.DUE, 0, 5_000),),
         ScheduleState(6_000),
     )
@@ -106,7 +106,7 @@ def test_a_run_that_overlaps_the_previous_job_follows_the_overlap_policy(
     state = ScheduleState(5_000, owed=_owed(buffered))
     made = plan(_with(overlap=overlap), state, STANDING, None, 6_000)
     assert made is not None
-    assert (made.fires, made.state) == ((), expected)
+    assert (made.starts, made.state) == ((), expected)
     assert made.cancel == (overlap is Overlap.CANCEL_OLD)
 
 
@@ -124,7 +124,7 @@ def test_a_buffered_run_is_fired_first() -> None:
     state = ScheduleState(5_000, owed=_owed(4_000))
     made = plan(schedule, state, None, None, 9_000)
     assert made is not None
-    assert (made.fires, made.state) == ((state.owed[0].first,), ScheduleState(5_000))
+    assert (made.starts, made.state) == ((state.owed[0].first,), ScheduleState(5_000))
 
 
 def test_a_backfill_goes_part_by_part_and_leaves_the_state_alone() -> None:
@@ -134,7 +134,7 @@ def test_a_backfill_goes_part_by_part_and_leaves_the_state_alone() -> None:
         made = plan(SECONDLY, ScheduleState(90_000), None, backfill, 90_500)
         assert made is not None
         assert made.state == ScheduleState(90_000)
-        parts.append(len(made.fires))
+        parts.append(len(made.starts))
         backfill = made.backfill
     assert parts == [DUE_TIMES_MAX, 40 - DUE_TIMES_MAX, 0]
 
@@ -164,7 +164,7 @@ def test_step_by_step_every_scheduled_time_is_accounted_for_once(
             if made is None:
                 break
             assert made.state.settled_unix_ms >= state.settled_unix_ms
-            for fire in made.fires:
+            for fire in made.starts:
                 merged_from_unix_ms = fire.merged_from_unix_ms or fire.due_unix_ms
                 fired += dues(schedule.rule, merged_from_unix_ms, fire.due_unix_ms)
                 fired.append(merged_from_unix_ms)
@@ -175,7 +175,7 @@ def test_step_by_step_every_scheduled_time_is_accounted_for_once(
         assert wake is not None
         assert wake > now
     settled = list(dues(schedule.rule, 0, state.settled_unix_ms))
-    buffered = len(list(owed_due_times(state)))
+    buffered = len(list(waiting_times(state)))
     assert len(fired) == len(set(fired))
     assert set(fired) <= set(settled)
     assert len(fired) + state.skipped + state.missed + buffered == len(settled)
@@ -221,6 +221,6 @@ def test_times_settled_by_a_clock_hours_ahead_become_due_again() -> None:
     now, ahead = 1_000_000, 8 * 3_600_000
     made = plan(SECONDLY, ScheduleState(now + ahead, firings=3), None, None, now)
     assert made is not None
-    assert (made.fires, made.state) == ((), ScheduleState(now, firings=3))
+    assert (made.starts, made.state) == ((), ScheduleState(now, firings=3))
     assert wake_unix_ms(SECONDLY, made.state) == now + 1_000
     assert plan(SECONDLY, ScheduleState(now + AHEAD_MS_MAX), None, None, now) is None

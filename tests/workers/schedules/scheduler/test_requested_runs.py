@@ -29,12 +29,12 @@ from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.bulk_actions.abandoned_actions import settle_abandoned
 from coord.workers.schedules.scheduler import requested_runs, unfinished_runs
-from coord.workers.schedules.scheduler.firing import read_schedule
 from coord.workers.schedules.scheduler.requested_runs import (
     RunRequest,
     RunRequestChore,
     StopRequest,
 )
+from coord.workers.schedules.scheduler.starting import read_schedule
 from coord.workers.schedules.scheduler.unfinished_runs import ALL_RUNS
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.intervals import Cause, Interval

@@ -33,7 +33,6 @@ from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.gaps import paused_until
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.scheduler.firing import read_schedule
 from coord.workers.schedules.scheduler.recomputation.changes import (
     Changes,
     InputWatch,
@@ -41,6 +40,7 @@ from coord.workers.schedules.scheduler.recomputation.changes import (
 )
 from coord.workers.schedules.scheduler.recomputation.pending import read_pending, store_pending
 from coord.workers.schedules.scheduler.recomputation.reruns import RecentRuns
+from coord.workers.schedules.scheduler.starting import read_schedule
 from coord.workers.steward.chore import Tenure, commit_txns
 
 QUIET_MS = 60_000

@@ -37,17 +37,17 @@ from coord.workers.pipelines.start import build_initial_run
 from coord.workers.pipelines.unchanged_runs import read_baseline
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.scheduler.approval_turns import is_idle
-from coord.workers.schedules.scheduler.firing import (
-    ScheduleSnapshot,
-    no_new_backfill,
-    run_now,
-    unchanged,
-)
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
 from coord.workers.schedules.scheduler.pending_intervals import pending_backfill_intervals
 from coord.workers.schedules.scheduler.repairs import Repairs
 from coord.workers.schedules.scheduler.rerun_decision import Facts, Rerun, RerunDecision, decide
 from coord.workers.schedules.scheduler.runs import read_runs
+from coord.workers.schedules.scheduler.starting import (
+    ScheduleSnapshot,
+    no_new_backfill,
+    run_now,
+    unchanged,
+)
 from coord.workers.steward.chore import Tenure, commit_txns
 from coord.workers.timetable.intervals import NO_PIPELINE, Cause, Fired, last_runs
 
@@ -90,7 +90,7 @@ class RecentRuns:
     """
 
     def __init__(
-        self, job_space: JobSpace, snapshot: ScheduleSnapshot, firings: Sequence[Fired]
+        self, job_space: JobSpace, snapshot: ScheduleSnapshot, fired_runs: Sequence[Fired]
     ) -> None:
         """Index a schedule's recent runs, which must have been read after the snapshot."""
         schedule = snapshot.schedule
@@ -99,11 +99,11 @@ class RecentRuns:
         self._job_space = job_space
         self._snapshot = snapshot
         self._pipeline = schedule.pipeline
-        self._firings = firings
-        self._search = OutdatedSearch(job_space, {schedule.name: firings})
+        self._fired_runs = fired_runs
+        self._search = OutdatedSearch(job_space, {schedule.name: fired_runs})
         self._last_run_by_due = {
             due: fired
-            for due, fired in last_runs(firings).items()
+            for due, fired in last_runs(fired_runs).items()
             if due >= oldest_unix_ms and not isinstance(fired.job_id, JobId)
         }
         self.infos: Mapping[int, RunInfo] = {
@@ -206,12 +206,12 @@ class RecentRuns:
             return await try_commit_retry(
                 job_space, repair, overlap=True, beside=fence, is_quiet=True
             )
-        repairs = Repairs(job_space, snapshot, self._firings, None, _AUTOMATIC)
+        repairs = Repairs(job_space, snapshot, self._fired_runs, None, _AUTOMATIC)
         run = await repairs.next_run(need.record, Cause.RECOMPUTE)
         run = replace(run, covered=self.infos[run.due_unix_ms].covered)
         retry = await prepare_retry(job_space, pipeline, request, None) if run.continues else None
         earlier_runs = [
-            fired for fired in self._firings if fired.firing.due_unix_ms == run.due_unix_ms
+            fired for fired in self._fired_runs if fired.firing.due_unix_ms == run.due_unix_ms
         ]
         baseline = await read_baseline(job_space, snapshot.schedule.name, earlier_runs)
         run_txn = run_now(
@@ -231,10 +231,10 @@ class RecentRuns:
         """Return the earliest time for the next recomputation of a run; 0 for any time."""
         since_unix_ms = self._job_space.timer.now_unix_ms() - DAY_MS
         starts = [
-            firing.fired_unix_ms
-            for firing in (fired.firing for fired in self._firings)
-            if firing.due_unix_ms == due and firing.cause is Cause.RECOMPUTE
-            if firing.fired_unix_ms > since_unix_ms
+            interval.fired_unix_ms
+            for interval in (fired.firing for fired in self._fired_runs)
+            if interval.due_unix_ms == due and interval.cause is Cause.RECOMPUTE
+            if interval.fired_unix_ms > since_unix_ms
         ]
         count = len(starts)
         if run is not None:  # an unfinished run is repaired in place, which records no new run

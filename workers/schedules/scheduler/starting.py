@@ -65,7 +65,7 @@ from coord.workers.schedules.scheduler.misses import (
     build_trim_expired_ops,
     record_miss_ops,
 )
-from coord.workers.schedules.scheduler.pending_intervals import is_owed, owed_due_times
+from coord.workers.schedules.scheduler.pending_intervals import is_waiting, waiting_times
 from coord.workers.schedules.scheduler.plan import Plan, new_deadlines
 from coord.workers.schedules.scheduler.stored_form import (
     decode_backfill,
@@ -76,9 +76,9 @@ from coord.workers.schedules.scheduler.stored_form import (
 from coord.workers.timetable.intervals import KEPT_RUNS_MAX, Interval, started_id
 from coord.workers.timetable.times import (
     count_due_times,
-    fire_unix_ms,
     interval_start,
     iso,
+    jittered_unix_ms,
     last_skip,
     next_due,
     previous_due,
@@ -102,11 +102,11 @@ class ScheduleSnapshot:
         state: its state; None if it has none.
         state_value: the state as stored. Every decision settles a time or counts a job, so no two
             states have the same value. An equal value thus means that there was no decision since.
-        standing: its job or pipeline that has not ended; None if there is none.
+        active_run: its job or pipeline that has not ended; None if there is none.
         backfill: its unfinished backfill, if any.
         backfill_revision: the revision of the last change of `backfill`; 0 if there is none.
         queue_limited: whether its whole queue is under a limit.
-        running: the number of runs like `standing`; a backfill can have several.
+        running: the number of runs like `active_run`; a backfill can have several.
         is_earlier: whether `schedule` is the version before that revision;
             see `incomplete_actions`.
     """
@@ -115,7 +115,7 @@ class ScheduleSnapshot:
     revision: int
     state: ScheduleState | None
     state_value: bytes | None
-    standing: str | None = None
+    active_run: str | None = None
     backfill: Backfill | None = None
     backfill_revision: int = 0
     queue_limited: bool = False
@@ -149,18 +149,18 @@ async def read_schedules(
     replies = iter(range_replies(await client.txn(success=reads)))
     snapshots: dict[str, ScheduleSnapshot] = {}
     for name, queue in queues.items():
-        spec, state, standing, backfill, limit = islice(replies, 5)
+        spec, state, active_run, backfill, limit = islice(replies, 5)
         snapshot = _decode_snapshot(
             places=places,
             name=name,
             spec=only(spec),
             state=only(state),
-            standing=only(standing),
+            active_run=only(active_run),
             backfill=only(backfill),
         )
         if snapshot is not None and snapshot.schedule.queue == queue:
             snapshots[name] = evolve(
-                snapshot, queue_limited=limit.count > 0, running=standing.count
+                snapshot, queue_limited=limit.count > 0, running=active_run.count
             )
     return snapshots
 
@@ -193,7 +193,7 @@ def _decode_snapshot(
     name: str,
     spec: KeyValue | None,
     state: KeyValue | None,
-    standing: KeyValue | None,
+    active_run: KeyValue | None,
     backfill: KeyValue | None,
 ) -> ScheduleSnapshot | None:
     """Build a snapshot from a schedule's keys; None if the schedule is missing or invalid."""
@@ -208,7 +208,7 @@ def _decode_snapshot(
         revision=spec.mod_revision,
         state=None if state is None else decode_state(state.value, schedule.rule),
         state_value=None if state is None else state.value,
-        standing=None if standing is None else active_job(places, name, standing),
+        active_run=None if active_run is None else active_job(places, name, active_run),
         backfill=None if backfill is None else decode_backfill(backfill.value),
         backfill_revision=0 if backfill is None else backfill.mod_revision,
     )
@@ -245,13 +245,13 @@ def take(
             if remaining_backfill is None
             else ops.put(key, encode_backfill(remaining_backfill))
         )
-    elif known.standing is not None and schedule.overlap is not Overlap.ALLOW:
+    elif known.active_run is not None and schedule.overlap is not Overlap.ALLOW:
         # The cache may be behind. No run must be skipped or delayed for a job that has ended.
-        compare.append(_still_active_guard(places, schedule, known.standing))
+        compare.append(_still_active_guard(places, schedule, known.active_run))
     steps += build_deadline_ops(places, schedule, known.state or plan.state, plan.state)
     state = with_step_rows(known.state or plan.state, plan.state, plan.missed_unix_ms)
     retry_by_pipeline = {retry.pipeline: retry for retry in retries}
-    for interval in plan.fires:
+    for interval in plan.starts:
         run_txn, state = _build_run_txn(
             places=places,
             snapshot=known,
@@ -262,10 +262,10 @@ def take(
         )
         compare += (condition for condition in run_txn.compare if condition not in compare)
         steps += run_txn.ops
-    steps += _build_trim_history_ops(places, schedule, state) if plan.fires else []
-    steps += build_catch_up_ops(places, schedule.name, plan.fires)
+    steps += _build_trim_history_ops(places, schedule, state) if plan.starts else []
+    steps += build_catch_up_ops(places, schedule.name, plan.starts)
     steps += build_miss_ops(places, schedule, known.state or state, plan)
-    steps += build_trim_expired_ops(places, schedule, now_unix_ms) if plan.fires else []
+    steps += build_trim_expired_ops(places, schedule, now_unix_ms) if plan.starts else []
     steps.append(ops.put(places.state(schedule.name), encode_state(state)))
     return PendingTxn(tuple(compare), tuple(steps)), state
 
@@ -297,7 +297,7 @@ def build_miss_ops(
     until_unix_ms = plan.missed_unix_ms or settled_unix_ms
     if schedule.catch_up is CatchUp.LATEST and plan.state.missed:  # a later run covers all misses
         if started_times := [
-            interval.due_unix_ms for interval in plan.fires if not interval.is_requested
+            interval.due_unix_ms for interval in plan.starts if not interval.is_requested
         ]:
             return [build_delete_misses_op(places, schedule.name, max(started_times))]
         if count_due_times(schedule.rule, until_unix_ms, settled_unix_ms):
@@ -321,7 +321,7 @@ def build_skip_event_ops(
     event = LifecycleEvent(
         EventType.SCHEDULE_SKIPPED,
         schedule.name,
-        subject=str(snapshot.standing or "") if skipped else "",
+        subject=str(snapshot.active_run or "") if skipped else "",
         unix_ms=now_unix_ms,
         cause=f"due times: {'; '.join(causes)}",
         schedule=schedule.name,
@@ -338,7 +338,7 @@ def edit_skip_event(
     missed = after.missed - before.missed
     if not (skipped or missed):
         return None
-    dropped_times = (due for due in owed_due_times(before) if not is_owed(after, due))
+    dropped_times = (due for due in waiting_times(before) if not is_waiting(after, due))
     due = next(dropped_times, None) if skipped else next_due(old.rule, before.settled_unix_ms)
     return LifecycleEvent(
         EventType.SCHEDULE_SKIPPED,
@@ -434,7 +434,7 @@ def no_new_backfill(places: SchedulePlaces, snapshot: ScheduleSnapshot) -> Compa
     )
 
 
-def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap: bool) -> Job:
+def job_of(known: ScheduleSnapshot, interval: Interval, now_unix_ms: int, *, overlap: bool) -> Job:
     """Return the job to enqueue for a scheduled time."""
     schedule = known.schedule
     job = schedule.job
@@ -447,18 +447,18 @@ def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap
         limits = (*limits, key)
     jitter_header = {SCHEDULE_JITTER: str(schedule.jitter_ms)} if schedule.jitter_ms else {}
     expiry_start_unix_ms = (
-        now_unix_ms if fire.is_requested else fire_unix_ms(schedule, fire.due_unix_ms)
+        now_unix_ms if interval.is_requested else jittered_unix_ms(schedule, interval.due_unix_ms)
     )
     return msgspec.structs.replace(
         job,
-        tags=(*job.tags, *_run_tags(schedule, fire)),
+        tags=(*job.tags, *_run_tags(schedule, interval)),
         created_unix_ms=now_unix_ms,
         expires_unix_ms=expiry_start_unix_ms + schedule.expires_ms if schedule.expires_ms else 0,
         unique="" if overlap else unique_of(schedule.name),
         limits=limits,
         needs_hooks=True,
         headers=job.headers | {SCHEDULE_RULE: rule_header(schedule.rule)} | jitter_header,
-        _patience_end_unix_ms=_patience_end_unix_ms(schedule, fire, now_unix_ms),
+        _patience_end_unix_ms=_patience_end_unix_ms(schedule, interval, now_unix_ms),
     )
 
 
@@ -469,7 +469,7 @@ def _patience_end_unix_ms(schedule: Schedule, interval: Interval, now_unix_ms: i
     unless each time must have its own run. The last tenth of the time has no retry, because the
     next run would repeat its effect. A schedule that drops late runs also drops late retries.
     """
-    if not schedule.job.backoff.patient or schedule.owes_all:
+    if not schedule.job.backoff.patient or schedule.needs_every_run:
         return 0
     ends = []
     if not interval.is_for_the_past and (next_unix_ms := next_due(schedule.rule, now_unix_ms)):
@@ -598,7 +598,7 @@ def _build_run_txn(
         compare += (ops.missing(unique_prefix, prefix=True),)
         steps += (_put_with_run_id(interval, unique_prefix),)
     # The concurrent runs of a backfill share the unique key.
-    if is_backfill and snapshot.standing is not None:
+    if is_backfill and snapshot.active_run is not None:
         compare = tuple(condition for condition in compare if condition.key != unique_prefix)
     # Record the run in the schedule's history.
     has_params = interval.is_requested and (schedule.params or interval.params)

@@ -17,8 +17,8 @@ from coord.workers.schedules.schedule import (
     ScheduleState,
     encode,
 )
-from coord.workers.schedules.scheduler.firing import ScheduleSnapshot, take
 from coord.workers.schedules.scheduler.plan import DUE_TIMES_MAX, plan
+from coord.workers.schedules.scheduler.starting import ScheduleSnapshot, take
 from coord.workers.steward.chore import TXNS_BYTES
 
 PLACES = SchedulePlaces(Places())
@@ -37,7 +37,7 @@ def test_the_largest_step_fits_into_one_request_with_others(
     known = ScheduleSnapshot(schedule, 1, state, encode(state), None, backfill)
     made = plan(schedule, state, None, backfill, 10**6)
     assert made is not None
-    assert len(made.fires) == DUE_TIMES_MAX
+    assert len(made.starts) == DUE_TIMES_MAX
     move, _ = take(PLACES, known, made, 10**6)
     size_bytes = ops.size_bytes(Txn(move.compare, move.ops))  # raises where it is too large
     assert size_bytes + TXNS_BYTES < REQUEST_BYTES_MAX
