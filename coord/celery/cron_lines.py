@@ -12,7 +12,7 @@ from typing import Any
 from cronsim import CronSim, CronSimError
 
 from coord.errors import Misuse
-from coord.workers.timetable.times import check_line
+from coord.workers.timetable.cron_syntax import check_line
 from coord.workers.timetable.zones import find_zone
 
 _FIELDS = (

@@ -39,7 +39,7 @@ from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import Job, JobId, own_args, wait_ms
 from coord.workers.jobs.states import State
 from coord.workers.schedules.schedule import Cron, Every, ScheduleRule
-from coord.workers.timetable.times import debian_line
+from coord.workers.timetable.cron_syntax import debian_line
 
 __all__ = ["Sentry"]
 _FLUSH_S = 1.5  # within a stopping worker's time for hooks

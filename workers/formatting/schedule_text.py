@@ -20,8 +20,9 @@ from coord.workers.schedules.pauses.gaps import gaps_of, moves_of, without_stops
 from coord.workers.schedules.schedule import Cron, Every, Once, Recurring, Rule, Schedule
 from coord.workers.schedules.store import Fired, Listed
 from coord.workers.timetable.calendar import Calendar, Gap
+from coord.workers.timetable.cron_syntax import line_in_words
 from coord.workers.timetable.recurrence import step_text
-from coord.workers.timetable.times import iso, line_in_words, next_due
+from coord.workers.timetable.times import iso, next_due
 
 NOTE_CHARS = 40
 

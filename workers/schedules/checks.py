@@ -57,10 +57,10 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.timetable.calendar import as_stored, check_calendar
 from coord.workers.timetable.coverage import parse_covers
+from coord.workers.timetable.cron_syntax import CRON_FIELDS, check_line, misplaced_seconds
 from coord.workers.timetable.intervals import KEPT_MS, KEPT_RUNS_MAX
 from coord.workers.timetable.recurrence import check_start
 from coord.workers.timetable.relative_time import parse_relative
-from coord.workers.timetable.times import CRON_FIELDS, check_line, misplaced_seconds
 from coord.workers.timetable.zones import find_zone
 
 INTERVAL_MS_MIN = 100

@@ -72,7 +72,7 @@ SETTINGS = tuple(_TYPES)
 MAPPINGS = tuple(name for name in _TYPES if getattr(_TYPES[name], "__origin__", None) is dict)
 """The settings whose entries can be changed singly."""
 _LISTS = tuple(name for name in _TYPES if getattr(_TYPES[name], "__origin__", None) is tuple)
-_BLANK = Schedule("", NO_JOB, Cron(""))
+_BLANK = Schedule("", NO_JOB, replace(Cron("@daily"), line=""))  # equal to no real rule
 
 
 def settings_of(schedule: Schedule) -> dict[str, Any]:

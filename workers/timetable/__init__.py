@@ -3,6 +3,7 @@
 Schedules use these times to start runs. Pipelines use them to find the runs that they wait for.
 
 rules, calendar   what a rule is
+cron_syntax       which cron lines are valid, and what they mean in English
 times             its scheduled times, also as ISO 8601 text
 zones             time zones, their offsets and their clock changes
 recurrence        the local times of rules such as "every two weeks"

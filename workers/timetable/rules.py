@@ -2,18 +2,30 @@
 
 from contextlib import suppress
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
 
 from coord.aliases import AliasedMeta, Duration
 from coord.workers.jobs.fields.unknown_fields import Rewritten
 from coord.workers.timetable.calendar import Calendar
+lazy from coord.workers.timetable.cron_syntax import check_line
 
 CalendarUnit = Literal["days", "weeks", "months"]
 
 
-class Cron(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, tag="cron"):
+class _ChecksLine(msgspec.StructMeta):
+    """Checks the line in the constructor only. `__post_init__` would also reject stored records."""
+
+    def __call__(cls, /, *args: Any, **kwargs: Any) -> Any:
+        rule = super().__call__(*args, **kwargs)
+        check_line(rule.line)
+        return rule
+
+
+class Cron(
+    Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, tag="cron", metaclass=_ChecksLine
+):
     """Due when the local time in `zone` matches a cron line.
 
     Attributes:
@@ -21,6 +33,9 @@ class Cron(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, tag="cron
             first, in the syntax of `cronsim`; or @hourly, @daily, @weekly, @monthly, @yearly.
         zone: a name in the IANA database, such as "Europe/Berlin".
         calendar: the days on which it may be due; None for all.
+
+    Raises:
+        Misuse: the line is invalid; the message names the field.
     """
 
     line: str

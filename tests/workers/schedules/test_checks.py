@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from coord.errors import Misuse
+from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job import Attempt, Job
 from coord.workers.schedules.checks import JOB_BYTES_MAX, check_schedule, decode_schedule
 from coord.workers.schedules.schedule import (
@@ -19,6 +20,7 @@ from coord.workers.schedules.schedule import (
 )
 
 GOOD = Schedule("s", Job("f"), Cron("* * * * *"))
+STORED_INVALID = msgspec.structs.replace(GOOD.rule, line="61 * * * *")
 
 
 @pytest.mark.parametrize(
@@ -30,7 +32,7 @@ GOOD = Schedule("s", Job("f"), Cron("* * * * *"))
         ({"priority": 10}, "priority 10: must be 0 to 9"),
         ({"job": Job("f", group="a/b")}, "group 'a/b': must be 1 to 100 letters"),
         ({"job": Job("f", group="pipeline.1.s")}, "are reserved for pipelines"),
-        ({"rule": Cron("61 * * * *")}, "bad minute; the fields are minute"),
+        ({"rule": STORED_INVALID}, "bad minute; the fields are minute"),
         ({"rule": Cron("* * * * *", "Mars/Phobos")}, "zone 'Mars/Phobos': unknown"),
         ({"rule": Cron("* * * * *", "../etc/passwd")}, "zone"),
         ({"rule": Cron("* * * * *", "")}, "zone ''"),
@@ -74,5 +76,22 @@ def test_an_unreadable_schedule_decodes_to_none(value: bytes) -> None:
 
 
 def test_a_stored_schedule_that_fails_validation_decodes_to_none() -> None:
-    bad = msgspec.structs.replace(GOOD, rule=Cron("61 * * * *"))
+    bad = msgspec.structs.replace(GOOD, rule=STORED_INVALID)
     assert decode_schedule(encode(bad)) is None
+
+
+@pytest.mark.parametrize("line", ["every day", "61 * * * *", "@never", "", None])
+def test_a_cron_with_an_invalid_line_cannot_be_made(line) -> None:
+    with pytest.raises(Misuse, match="cron line"):
+        Cron(line)
+    with pytest.raises(Misuse, match="cron line"):
+        Cron(line=line, zone="Europe/Berlin")
+
+
+@pytest.mark.parametrize("of_rule", [{}, {"newer": 1}])
+@pytest.mark.parametrize("of_schedule", [{}, {"newer": 2}])
+def test_a_stored_record_with_any_line_is_read(of_rule, of_schedule) -> None:
+    stored = msgspec.json.decode(msgspec.json.encode(GOOD)) | of_schedule
+    stored["rule"] |= {"line": "every day"} | of_rule
+    schedule = decode_as(msgspec.json.encode(stored), Schedule)
+    assert msgspec.json.decode(msgspec.json.encode(schedule)) == stored

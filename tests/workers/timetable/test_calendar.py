@@ -11,7 +11,8 @@ from coord.workers.formatting.schedule_text import rule_words
 from coord.workers.schedules.checks import check_rule
 from coord.workers.schedules.schedule import Cron, Every, Once, rule_of
 from coord.workers.timetable.calendar import Calendar, as_stored
-from coord.workers.timetable.times import debian_line, dues, iso, parse_time, previous_due
+from coord.workers.timetable.cron_syntax import debian_line
+from coord.workers.timetable.times import dues, iso, parse_time, previous_due
 
 DAY_MS = 86_400_000
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.workers.timetable.times import line_in_words
+from coord.workers.timetable.cron_syntax import line_in_words
 
 
 @pytest.mark.parametrize(

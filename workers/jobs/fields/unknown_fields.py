@@ -127,7 +127,8 @@ def _restore_unknown(known: Any, data: Any) -> Any:
             if unknown and isinstance(known, Rewritten):
                 kind = _make_subclass_with_fields(kind, tuple(unknown))
                 fields |= {f"unknown_{index}": data[name] for index, name in enumerate(unknown)}
-            return kind(**fields)
+            # As in decoding, skip the checks that a metaclass adds to the constructor.
+            return msgspec.StructMeta.__call__(kind, **fields)
         case tuple() | list(), list():
             return type(known)(map(_restore_unknown, known, data, strict=False))
         case dict(), dict():

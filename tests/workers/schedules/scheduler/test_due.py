@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from coord.errors import Misuse
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
+from coord.workers.timetable.cron_syntax import check_line
 from coord.workers.timetable.times import (
     COUNT_MAX,
-    check_line,
     count_due_times,
     dues,
     iso,
