@@ -3,6 +3,9 @@
 The rule: a run's conditions see only the partitions in its own window, and each partition counts
 once. Nothing is consumed, so the order and the time in which jobs arrive do not matter.
 
+After a skipped time, the window includes that time's partitions, as the run's interval does. But
+their successes are not counted, because they would open the gate before the run's own input.
+
 A pipeline that you start with `due` or `params` but without a schedule sees the whole of its
 `ctx.run.day`.
 """
@@ -11,7 +14,7 @@ from collections import Counter
 from collections.abc import Iterable
 from datetime import UTC, date, datetime, time, timedelta
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
@@ -59,6 +62,8 @@ class Window:
         first_day, last_day: the dates, including both.
         start, end: the times in UTC, including `start` and excluding `end`.
         skipped: how far the clocks were put forward in the window.
+        whole: after a skipped time, the window of the whole interval. The other fields then
+            describe only the part in which successes are counted.
     """
 
     first_day: date
@@ -66,6 +71,7 @@ class Window:
     start: datetime
     end: datetime
     skipped: timedelta = field(default=timedelta(), eq=False)  # it follows from the bounds
+    whole: Window | None = None
 
     @classmethod
     def of(cls, run: RunInfo, days_ago: int = 0) -> Window:
@@ -74,7 +80,14 @@ class Window:
             return cls._between(
                 period.first_day, period.last_day, period.start, period.end, period.zone
             )
-        start = local_time(run._last_skip_unix_ms or run.previous_unix_ms, run.zone)
+        whole = cls._since(run.previous_unix_ms, run, days_ago)
+        if run._last_skip_unix_ms:
+            return evolve(cls._since(run._last_skip_unix_ms, run, days_ago), whole=whole)
+        return whole
+
+    @classmethod
+    def _since(cls, start_unix_ms: int, run: RunInfo, days_ago: int) -> Window:
+        start = local_time(start_unix_ms, run.zone)
         end = run.due
         first_day = min(start.date() + _ONE_DAY, run.day) - timedelta(days_ago)
         last_day = run.day - timedelta(days_ago)
@@ -110,6 +123,10 @@ class Window:
 
     def ranges(self, keys: PartitionKeys) -> list[tuple[bytes, bytes]]:
         """Return the key ranges of the records in this window."""
+        return (self.whole or self).counted_ranges(keys)
+
+    def counted_ranges(self, keys: PartitionKeys) -> list[tuple[bytes, bytes]]:
+        """Return the part of `ranges` in which successes are counted."""
         bounds = (
             (keys.dates, str(self.first_day), str(self.last_day + _ONE_DAY)),
             (keys.times, time_name(self.start), time_name(self.end)),
@@ -122,7 +139,8 @@ class Window:
 
     def reaches_back_to(self, day: date) -> bool:
         """Tell whether the window may contain a partition dated `day` or earlier."""
-        return min(self.first_day, self.start.date()) <= day
+        whole = self.whole or self
+        return min(whole.first_day, whole.start.date()) <= day
 
 
 def _start_of_day(day: date, zone: str) -> datetime:
@@ -144,6 +162,7 @@ class PartitionTally:
         self._records: dict[str, dict[bytes, KeyValue]] = {}
         self.window = window
         self.ranges = window.ranges(keys)
+        self._counted_ranges = window.counted_ranges(keys)
         self.revision = 0
         self.by_state: dict[PartitionState, dict[str, int]] = {
             state: {} for state in PartitionState
@@ -192,9 +211,10 @@ class PartitionTally:
                 record.key,
             ),
         )
-        self.by_state[PartitionState(deciding_record.value.decode())][name] = (
-            deciding_record.mod_revision
-        )
+        state = PartitionState(deciding_record.value.decode())
+        is_counted = any(low <= deciding_record.key < high for low, high in self._counted_ranges)
+        if is_counted or state is not PartitionState.SUCCEEDED:
+            self.by_state[state][name] = deciding_record.mod_revision
 
     def required(self, count: int) -> int:
         """Return how many successes a count for the whole window needs.

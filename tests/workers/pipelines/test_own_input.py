@@ -8,7 +8,7 @@ import pytest
 from coord.errors import Refused
 from coord.workers import Drained, Limit, Pipeline, Retry, Stage, listed
 from coord.workers.jobs.run_info import RunInfo
-from tests.workers.pipelines.sales import march
+from tests.workers.pipelines.sales import BAD, march
 
 GOLDEN = Path(__file__).parents[2] / "golden/run-after-skip-level-9.json"
 
@@ -29,10 +29,28 @@ def test_the_night_after_a_skip_waits_for_its_own_uploads(sales):
     assert sales.published == []
     sales.send(2, north=1, south=2)
     assert sales.published == [(2, 3)]
-    sales.send(1, south=25)
     assert sales.outdated() == []
-    sales.send(2, south=5)
+    sales.send(1, south=25)  # its interval includes the skipped night
     assert sales.outdated() == [2]
+
+
+def test_the_night_after_a_skip_waits_for_the_unfinished_uploads_of_its_interval(sales):
+    sales.upload.options(delay="29h").enqueue(march(1), "east", 1)
+    skip_first_night(sales)
+    sales.send(2, north=1, south=2)
+    assert sales.published == []
+    sales.kit.advance(hours=1, minutes=1)
+    assert sales.published == [(2, 3)]
+
+
+def test_the_night_after_a_skip_waits_for_the_failed_uploads_of_its_interval(sales):
+    bad_upload = sales.upload.enqueue(march(1), "east", BAD)
+    skip_first_night(sales)
+    sales.send(2, north=1, south=2)
+    assert sales.published == []
+    sales.app.jobs.delete(bad_upload.id)
+    sales.kit.run()
+    assert sales.published == [(2, 3)]
 
 
 def test_a_skipped_night_runs_when_it_is_named_but_not_in_a_backfill(sales):

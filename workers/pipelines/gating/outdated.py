@@ -54,7 +54,7 @@ from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.timetable.coverage import parse_covers
 from coord.workers.timetable.intervals import NO_PIPELINE, Fired, last_runs, read_fired
 from coord.workers.timetable.rules import Rule
-from coord.workers.timetable.times import interval_start, last_skip
+from coord.workers.timetable.times import interval_start
 
 log = logging.getLogger("coord.workers")
 
@@ -158,14 +158,7 @@ def describe_run(schedule: str, rule: Rule, covers: str, fired: Fired) -> RunInf
     period = None
     if covers:
         period = fired.firing.covered or parse_covers(covers).period_of(rule, due_unix_ms)
-    return RunInfo(
-        due_unix_ms,
-        start_unix_ms,
-        rule.zone,
-        schedule=schedule,
-        covered=period,
-        _last_skip_unix_ms=last_skip(rule, start_unix_ms, due_unix_ms),
-    )
+    return RunInfo(due_unix_ms, start_unix_ms, rule.zone, schedule=schedule, covered=period)
 
 
 async def read_outdated_reason(job_space: JobSpace, pipeline: str) -> str:
