@@ -20,7 +20,7 @@ from typing import Any, TextIO
 from coord.workers.app.app import App
 from coord.workers.functions.context import Context, Misfit, NoRetry, Skip
 from coord.workers.functions.function import JobType
-from coord.workers.jobs.run_info import local_time
+from coord.workers.jobs.run_info import unwatched
 
 ALLOW_VARIABLE = "COORD_ALLOW_COMMANDS"
 SKIP_STATUS = 99
@@ -148,7 +148,7 @@ def _build_environment(ctx: Context) -> dict[str, str]:
         run = ctx.run
         # Nobody can tell which variable a program reads. Reporting the earlier days of a late run
         # is safer than taking them for processed, so this does not count as reading the interval.
-        start, end = local_time(run.previous_unix_ms, run.zone), run.due
+        start, end = unwatched(run).interval[0], run.due
         environment["COORD_RUN_DAY"] = end.date().isoformat()
         environment |= {"COORD_RUN_START": start.isoformat(), "COORD_RUN_END": end.isoformat()}
         environment |= {

@@ -4,6 +4,7 @@ Like the context of a trace, the run travels in a header, from a job to the jobs
 """
 
 import hashlib
+import sys
 import weakref
 from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, timedelta
@@ -124,7 +125,7 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, weakre
     # first field comes from stewards below format level 9, whose workers then refuse `day`.
     _merges_days: bool = False
     _notes_reads: Annotated[bool, Since(9, is_optional=True)] = False
-    # The last skipped time within the interval. Only the partitions after it are this run's input.
+    # The last skipped time within the interval. Only the successes after it are counted.
     _last_skip_unix_ms: Annotated[int, Since(9, is_optional=True)] = 0
 
     @property
@@ -144,7 +145,6 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, weakre
     @property
     def due(self) -> datetime:
         """The scheduled time of the run, in the schedule's time zone."""
-        self._note_read("day")
         return local_time(self.due_unix_ms, self.zone)
 
     @property
@@ -155,7 +155,6 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, weakre
     @property
     def interval(self) -> tuple[datetime, datetime]:
         """The previous scheduled time and this one. A rule's intervals have no gaps or overlaps."""
-        self._note_read("interval")
         return local_time(self.previous_unix_ms, self.zone), local_time(self.due_unix_ms, self.zone)
 
     def params_as[T](self, kind: type[T]) -> T:
@@ -170,11 +169,28 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, weakre
             raise Misuse(f"params of the run: {error}") from None
 
     def __str__(self) -> str:
-        return due_text(local_time(self.due_unix_ms, self.zone))
+        return due_text(unwatched(self).due)
 
-    def _note_read(self, part: RunPart) -> None:
-        if listener := _read_listeners.get(id(self)):
+
+def _report_reads(field: str, part: RunPart) -> None:
+    """Make reads of a field of `RunInfo` call the listener that `watch_reads` has set.
+
+    Only code that names the field counts. A serializer or a hash visits all fields, and would make
+    a job that processes only its day look as if it had processed its interval.
+    """
+    read_slot = getattr(RunInfo, field).__get__
+
+    def read(run: RunInfo) -> object:
+        listener = _read_listeners.get(id(run))
+        if listener and field in sys._getframe(1).f_code.co_names:
             listener(part)
+        return read_slot(run)
+
+    setattr(RunInfo, field, property(read))
+
+
+_report_reads("due_unix_ms", "day")
+_report_reads("previous_unix_ms", "interval")
 
 
 class DataVersions(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
@@ -280,6 +296,11 @@ def watch_reads(run: RunInfo, listener: Callable[[RunPart], None]) -> RunInfo:
     _read_listeners[id(run)] = listener
     weakref.finalize(run, _read_listeners.pop, id(run), None)
     return run
+
+
+def unwatched(run: RunInfo) -> RunInfo:
+    """Return a copy of a run, whose times can be read without calling any listener."""
+    return msgspec.structs.replace(run)
 
 
 def run_headers(run: RunInfo | None) -> dict[str, str]:

@@ -11,7 +11,7 @@ import pytest
 from coord import Misuse, Refused
 from coord.workers import App, Context, Kit, Snooze
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.run_info import RunInfo
+from coord.workers.jobs.run_info import RunInfo, unwatched
 from coord.workers.schedules.fate_names import FATE_NAMES
 from coord.workers.schedules.schedule import ScheduleState
 from coord.workers.schedules.scheduler import starting
@@ -44,8 +44,9 @@ class History:
             if self.is_slow:
                 raise Snooze(after="5h")
             getattr(ctx.run, reads)
-            assert ctx.run.due_unix_ms not in self.starts
-            self.starts[ctx.run.due_unix_ms] = ctx.run.previous_unix_ms
+            run = unwatched(ctx.run)
+            assert run.due_unix_ms not in self.starts
+            self.starts[run.due_unix_ms] = run.previous_unix_ms
 
         self.load = load
 

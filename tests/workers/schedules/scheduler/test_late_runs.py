@@ -6,7 +6,9 @@ from itertools import pairwise
 import pytest
 
 from coord.workers import App, Context, Flow, Kit, PipelineBuilder, RunDone, Signal
+from coord.workers.jobs.run_info import unwatched
 from coord.workers.schedules.scheduler.chore import BATCH_SCHEDULES
+from coord.workers.values.classes import fields_of
 from tests.workers.pipelines.sales import doctor
 from tests.workers.schedules.scheduler.test_merging import without_workers
 
@@ -78,7 +80,7 @@ def declare_billing(app, kind, read):
 
     def bill(run) -> None:
         read(run)
-        days.append(datetime.fromtimestamp(run.due_unix_ms / 1000, UTC).day)
+        days.append(unwatched(run).day.day)
 
     @app.job
     def job(ctx: Context) -> None:
@@ -112,7 +114,10 @@ def declare_billing(app, kind, read):
         pytest.param(lambda run: run.day, [2, 3], True, id="day"),
         pytest.param(lambda run: run.due, [2, 3], True, id="due"),
         pytest.param(str, [2, 3], False, id="nothing"),
+        pytest.param(fields_of, [2, 3], False, id="a serializer"),
         pytest.param(lambda run: (run.day, run.interval), [], False, id="interval"),
+        pytest.param(lambda run: run.due_unix_ms, [2, 3], True, id="due_unix_ms"),
+        pytest.param(lambda run: (run.due, run.previous_unix_ms), [], False, id="previous_unix_ms"),
     ],
 )
 def test_earlier_days_are_holes_unless_the_late_run_reads_its_interval(
