@@ -4,6 +4,7 @@ Keys and values are bytes, and are stored exactly as the shell passes them.
 """
 
 import os
+from collections.abc import Callable
 from typing import Any
 
 import click
@@ -84,3 +85,13 @@ def typed_value(text: str | None) -> object:
         return None if text is None else msgspec.json.decode(text)
     except msgspec.DecodeError, UnicodeError:
         return text
+
+
+def fill_help[F: Callable[..., object]](**values: object) -> Callable[[F], F]:
+    """Return a decorator that fills the `{name}` fields in the docstring of a command."""
+
+    def fill(command: F) -> F:
+        command.__doc__ = (command.__doc__ or "").format(**values)
+        return command
+
+    return fill

@@ -80,6 +80,11 @@ class Machine:
         return self.root / "etc/systemd/system"
 
     @property
+    def app(self) -> Path:
+        """The default folder of the application."""
+        return self.root / "srv/app"
+
+    @property
     def backups(self) -> Path:
         """The default place of the continuous backup."""
         return self.root / "var/backups/coord-continuous"

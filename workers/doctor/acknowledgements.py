@@ -13,6 +13,7 @@ from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.job_space import JobSpace
 
 ACKNOWLEDGED_MS_MAX = 365 * DAY_MS
+ONGOING_MS = DAY_MS  # by default, for a problem that is not a single event
 
 
 class Acknowledgement(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -12,6 +12,7 @@ from coord.process.user import this_person
 from coord.protocol.requests import TxnOp
 from coord.workers.doctor.acknowledgements import (
     ACKNOWLEDGED_MS_MAX,
+    ONGOING_MS,
     Acknowledgement,
     as_acknowledged,
     name_of,
@@ -22,7 +23,6 @@ from coord.workers.doctor.facts import Facts, find_facts
 from coord.workers.doctor.findings import findings
 from coord.workers.jobs.activity import DETAIL_CHARS_MAX
 from coord.workers.jobs.interfaces import user_of
-from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.store import JobStore
 
@@ -94,7 +94,9 @@ class ProblemStore:
         by = by or await user_of(self._jobs.client) or this_person()
 
         async def build_put(problem: Finding) -> TxnOp:
-            duration_ms = given_ms or (ACKNOWLEDGED_MS_MAX if problem.problem in EVENTS else DAY_MS)
+            duration_ms = given_ms or (
+                ACKNOWLEDGED_MS_MAX if problem.problem in EVENTS else ONGOING_MS
+            )
             acknowledgement = Acknowledgement(
                 by, job_space.timer.now_unix_ms() + duration_ms, problem.extent, reason
             )

@@ -20,7 +20,7 @@ from coord.backup.check import check, check_with_cluster, publish_check
 from coord.backup.cluster_record import declare
 from coord.backup.description import Listing
 from coord.backup.follower import Follower
-from coord.backup.keeper import OperatorRequests
+from coord.backup.keeper import RETENTION_MS, OperatorRequests
 from coord.backup.prefix_copy import copy_prefix
 from coord.cli.access import access
 from coord.cli.arguments import BYTES, SECONDS
@@ -41,6 +41,7 @@ from coord.cli.output import (
     print_result,
     write_out,
 )
+from coord.durations import exact_text
 from coord.errors import Corruption, MaybeDone, Misuse, Unavailable
 from coord.node.report import Report
 from coord.node.server.logging import echo, make_log, report_to
@@ -90,7 +91,7 @@ def backup() -> None:
 @click.option(
     "--retention", "retention_ms", type=SECONDS,
     help="How far back a restore must be possible, with a unit. Older objects are deleted. The "
-    "backup remembers it. Default: the stored value, or 7d for a new one.",
+    f"backup remembers it. Default: the stored value, or {exact_text(RETENTION_MS)} for a new one.",
 )  # fmt: skip
 @click.option("--once", is_flag=True, help="Exit when everything written so far is saved.")
 @click.option(

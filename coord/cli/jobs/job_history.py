@@ -143,7 +143,8 @@ async def state(
     "--offset",
     type=click.IntRange(0),
     default=0,
-    help="Offset of the first item to print. Default: 0.",
+    show_default=True,
+    help="Offset of the first item to print.",
 )
 @write_out()
 @with_job_store

@@ -2,11 +2,12 @@
 
 import click
 
+from coord.cli.arguments import fill_help
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, print_result, print_table, readable, write_out
 from coord.client import ops
 from coord.client.reserve import using_reserve
-from coord.workers.jobs.log_pages import LogKeys, read_budget, read_usage
+from coord.workers.jobs.log_pages import BUDGET_BYTES_DEFAULT, LogKeys, read_budget, read_usage
 from coord.workers.jobs.quota import parse_size, size_text
 from coord.workers.jobs.store import JobStore
 from coord.workers.steward.log_retention import allowed_bytes, read_statuses
@@ -16,10 +17,11 @@ from coord.workers.steward.log_retention import allowed_bytes, read_statuses
 @click.argument("size", required=False)
 @write_out()
 @with_job_store
+@fill_help(budget=size_text(BUDGET_BYTES_DEFAULT))
 async def log_budget(store: JobStore, form: Format, size: str | None) -> None:
     """Show or set the space for long job logs.
 
-    Prints the budget, and how much of it each job function uses. The default is 1 GiB.
+    Prints the budget, and how much of it each job function uses. The default is {budget}.
 
     When the logs exceed the budget, the oldest are deleted. A lower SIZE therefore deletes logs
     within seconds. The end of each log stays in the job's record.

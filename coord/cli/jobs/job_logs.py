@@ -5,15 +5,18 @@ from functools import partial
 
 import click
 
+from coord.cli.arguments import fill_help
 from coord.cli.jobs.parts.decoding import codecs_for
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_result, write_out
+from coord.workers.child_protocol import LOG_BYTES_MAX, LOG_HEAD_BYTES
 from coord.workers.errors import UnknownJob
 from coord.workers.formatting.job_text import attempts_of, when
 from coord.workers.functions.job_log import AttemptLog, LogReader, expected_start, piece_text
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.logs import LogPiece
 from coord.workers.jobs.queries.lookup import find_moved, find_surely
+from coord.workers.jobs.quota import size_text
 from coord.workers.jobs.store import JobStore
 
 
@@ -23,6 +26,7 @@ from coord.workers.jobs.store import JobStore
 @click.option("--follow", "-f", is_flag=True, help="Continue until the job has ended.")
 @write_out()
 @with_job_store
+@fill_help(head=size_text(LOG_HEAD_BYTES), tail=size_text(LOG_BYTES_MAX))
 async def logs(
     store: JobStore, form: Format, job_id: JobId, attempt: int | None, follow: bool, app: str | None
 ) -> None:
@@ -30,7 +34,7 @@ async def logs(
 
     Shows every attempt, oldest first, including one that is still running.
 
-    By default, coord stores the first 4 MiB and the last 16 KiB of each attempt's output, and the
+    By default, coord stores the first {head} and the last {tail} of each attempt's output, and the
     cause of failure. A line that begins with "[…" marks a gap. Pass -A to decrypt encrypted logs.
 
     \b

@@ -24,7 +24,7 @@ from coord.cli.members.operator import (
 )
 from coord.cli.members.service import note_members
 from coord.cli.output import Format, print_result, write_out
-from coord.cli.security.cert import DAYS, LOOPBACK
+from coord.cli.security.cert import DAYS, FOLDER, LOOPBACK
 from coord.config import MEMBER_NAME, NodeConfig
 from coord.durations import span_text
 from coord.errors import Misuse
@@ -49,7 +49,7 @@ _DAY_MS = 86_400_000
 )  # fmt: skip
 @click.option(
     "--certs", metavar="FOLDER", type=click.Path(path_type=Path, file_okay=False, exists=True),
-    help="Folder created by `coord cert init`. Default: /etc/coord/tls, otherwise coord-certs.",
+    help=f"Folder created by `coord cert init`. Default: {Machine().tls}, otherwise {FOLDER}.",
 )  # fmt: skip
 @write_out()
 @as_operator
@@ -171,7 +171,7 @@ def _parcel(
 
 
 def _authority(machine: Machine, certs: Path | None) -> Pair:
-    for path in [certs] if certs else [machine.tls, Path("coord-certs")]:
+    for path in [certs] if certs else [machine.tls, Path(FOLDER)]:
         if (folder := CertificateFolder(path)).key_file(AUTHORITY).exists():
             return folder.read(AUTHORITY)
     raise Misuse(

@@ -10,19 +10,19 @@ import click
 
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import Misuse
+from coord.server_setup.layout import Machine
 lazy from coord.certificates.certificate import Certificate, is_signed_by, read_certificate
 lazy from coord.certificates.folder import AUTHORITY, CertificateFolder, check_name, read_pem
 lazy from coord.certificates.hosts import plain_host
 lazy from coord.certificates.issuer import issue_client, issue_member, issue_server, make_authority
 lazy from coord.certificates.issuer import renew as renewed
-lazy from coord.server_setup.layout import Machine
 
 # Loading the certificate library takes time, so only the functions that need it import it.
 
 AUTHORITY_DAYS = 3650
 DAYS = 365
 _DAYS_MAX = 36_500
-_FOLDER = "coord-certs"
+FOLDER = "coord-certs"
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
@@ -40,7 +40,7 @@ _folder = click.option(
     "--dir",
     "path",
     type=click.Path(path_type=Path, file_okay=False),
-    default=_FOLDER,
+    default=FOLDER,
     show_default=True,
     help="Folder for certificates and keys.",
 )
@@ -49,8 +49,8 @@ _folder = click.option(
 def _find_folder() -> Path:
     """Return the default folder, or a prepared server's folder if only that one exists."""
     machine = Machine(os.environ.get("COORD_ROOT") or "/")
-    is_server = os.path.isdir(machine.tls) and not os.path.exists(_FOLDER)
-    return machine.tls if is_server else Path(_FOLDER)
+    is_server = os.path.isdir(machine.tls) and not os.path.exists(FOLDER)
+    return machine.tls if is_server else Path(FOLDER)
 
 
 _existing_folder = click.option(
@@ -58,8 +58,8 @@ _existing_folder = click.option(
     "path",
     type=click.Path(path_type=Path, file_okay=False),
     default=_find_folder,
-    help=f"Folder for certificates and keys. Default: {_FOLDER} if it exists, else /etc/coord/tls "
-    "on a prepared server.",
+    help=f"Folder for certificates and keys. Default: {FOLDER} if it exists, else "
+    f"{Machine().tls} on a prepared server.",
 )
 _force = click.option("--force", is_flag=True, help="Replace existing files.")
 

@@ -59,7 +59,8 @@ def _recipe_options(command: Callable[..., Any]) -> Callable[..., Any]:
 "The built-in role to copy permissions from; see `coord role add --help`."
 )),
         click.option(
-            "--space", type=BYTES, help="With --like: prefix of the job space. Default: coord/."
+            "--space", type=BYTES,
+            help=f"With --like: prefix of the job space. Default: {SPACE_DEFAULT.decode()}.",
         ),
         click.option(
             "--queue", "queues", multiple=True,

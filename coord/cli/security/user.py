@@ -16,6 +16,7 @@ import click
 import coord
 from coord.auth.names import normal_name
 from coord.cli.access import access
+from coord.cli.arguments import fill_help
 from coord.cli.connection import with_client
 from coord.cli.etcdctl_aliases import GroupWithOtherNames
 from coord.cli.output import Format, print_result, print_table, write_out
@@ -165,16 +166,17 @@ def _set_password(
 
 @user.command(name="sync")
 @click.argument(
-    "folder", default="/etc/coord", type=click.Path(path_type=Path, exists=True, file_okay=False)
+    "folder", default=Machine().etc, type=click.Path(path_type=Path, exists=True, file_okay=False)
 )
 @click.option("--follow", is_flag=True, help="Keep running until stopped, as the service does.")
+@fill_help(folder=Machine().etc)
 def sync(folder: Path, follow: bool) -> None:
     """Update the passwords in connection files.
 
     Writes passwords that were changed on other servers into the files in FOLDER.
 
     `coord server set-up` installs the service coord-passwords, which runs this for you. FOLDER is
-    /etc/coord by default.
+    {folder} by default.
 
     \b
     Example:

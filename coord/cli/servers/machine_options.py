@@ -34,20 +34,20 @@ def service_options(command: Callable[..., Any]) -> Callable[..., Any]:
     )  # fmt: skip
     @click.option(
         "--app-dir", metavar="FOLDER", type=click.Path(path_type=Path),
-        help="The folder of that application. Default: /srv/app.",
+        help=f"The folder of that application. Default: {Machine().app}.",
     )  # fmt: skip
     @click.option(
         "--space", default="coord/", show_default=True, help="Job space of that application."
     )
     @click.option(
         "--backup", metavar="PLACE", default="",
-        help="Folder or URL of the continuous backup. Default: /var/backups/coord-continuous.",
+        help=f"Folder or URL of the continuous backup. Default: {Machine().backups}.",
     )  # fmt: skip
     @functools.wraps(command)
     def run(
         *args: Any, app: str, app_dir: Path | None, space: str, backup: str, **others: Any
     ) -> Any:
-        app_dir = app_dir or others["machine"].root / "srv/app"
+        app_dir = app_dir or others["machine"].app
         if app and not app_dir.is_dir():
             raise click.UsageError(
                 f"{app_dir} is not a folder; pass the folder of {app} as --app-dir"

@@ -50,6 +50,7 @@ from coord.server_setup.services import follow_address, systemctl
 lazy from coord.backup.archive import Archive
 lazy from coord.cli.backups import snapshot
 
+_NAME = "n1"
 _LOGIN_MS = 60_000
 
 
@@ -72,7 +73,7 @@ server.add_command(connection)
     help="The name or IP address at which others reach this machine. Needed only once, or to "
     "change it. Repeat it for further names in the certificates.",
 )  # fmt: skip
-@click.option("--name", help="Name of the member. Default: n1.")
+@click.option("--name", help=f"Name of the member. Default: {_NAME}.")
 @click.option(
     "--port", type=click.IntRange(1, 65_000),
     help=f"Port for members. Clients use the next, and the console PORT + 69. Default: {PORT}.",
@@ -204,7 +205,7 @@ def _server_from_options(
                 f"this machine was set up with --{option} {known[option]}, which cannot be changed"
             )
     typed = {"name": name, "host": plain and plain[0], "names": plain[1:], "port": port}
-    given = {"name": "n1", **known, **{key: value for key, value in typed.items() if value}}
+    given = {"name": _NAME, **known, **{key: value for key, value in typed.items() if value}}
     if "host" not in given:
         raise click.UsageError(
             "give --host: the name or IP address at which others reach this machine"

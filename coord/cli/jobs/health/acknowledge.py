@@ -5,7 +5,9 @@ import click
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, print_result, write_out
+from coord.durations import exact_text
 from coord.errors import Refused
+from coord.workers.doctor.acknowledgements import ACKNOWLEDGED_MS_MAX, ONGOING_MS
 from coord.workers.doctor.problems import ProblemStore
 from coord.workers.jobs.store import JobStore
 
@@ -19,8 +21,9 @@ from coord.workers.jobs.store import JobStore
     "--for",
     "duration_ms",
     type=SECONDS,
-    help="Maximum duration of the acknowledgement. Default: a year for dead jobs, failed "
-    "pipelines and lost runs, and a day for ongoing problems.",
+    help=f"Maximum duration of the acknowledgement. Default: {exact_text(ACKNOWLEDGED_MS_MAX)} for "
+    f"dead jobs, failed pipelines and lost runs, and {exact_text(ONGOING_MS)} for ongoing "
+    "problems.",
 )
 @click.option(
     "--withdraw",

@@ -25,7 +25,9 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.worker.telemetry import configure_log
 
+NAME = "coord"
 EVERY = "30s"
+DELAY = "120s"
 
 log = EventLog("alerts")
 
@@ -46,17 +48,17 @@ log = EventLog("alerts")
     "COORD_ALERTS_HEARTBEAT.",
 )  # fmt: skip
 @click.option(
-    "--name", default="coord", envvar="COORD_ALERTS_NAME",
-    help="Name of this installation in messages. Default: COORD_ALERTS_NAME, else coord.",
+    "--name", default=NAME, envvar="COORD_ALERTS_NAME",
+    help=f"Name of this installation in messages. Default: COORD_ALERTS_NAME, else {NAME}.",
 )  # fmt: skip
 @click.option(
     "--every", "interval_ms", type=SECONDS, default=EVERY, envvar="COORD_ALERTS_EVERY",
     help=f"Time between checks. Default: COORD_ALERTS_EVERY, else {EVERY}.",
 )  # fmt: skip
 @click.option(
-    "--delay", "delay_ms", type=SECONDS, default="120s", envvar="COORD_ALERTS_DELAY",
+    "--delay", "delay_ms", type=SECONDS, default=DELAY, envvar="COORD_ALERTS_DELAY",
     help="How long a problem must last, or be gone, before a message is sent. Default: "
-    "COORD_ALERTS_DELAY, else 120s.",
+    f"COORD_ALERTS_DELAY, else {DELAY}.",
 )  # fmt: skip
 @click.option(
     "--approvals/--no-approvals", default=True, envvar="COORD_ALERTS_APPROVALS",

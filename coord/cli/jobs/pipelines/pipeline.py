@@ -49,6 +49,8 @@ from coord.workers.pipelines.store import (
 from coord.workers.timetable.times import parse_time
 from coord.workers.timetable.zones import find_zone
 
+_ZONE = "UTC"
+
 _IN_OTHER_MODULES = {
     "approve": "pipeline_review:approve",
     "reject": "pipeline_review:reject",
@@ -77,7 +79,7 @@ def pipeline() -> None:
     "--once", default="", help="If a pipeline with this key exists, print its ID and start nothing."
 )
 @click.option("--due", metavar="TIME", help="The day or time that jobs see in ctx.run.")
-@click.option("--zone", help="The time zone of --due. Default: UTC.")
+@click.option("--zone", help=f"The time zone of --due. Default: {_ZONE}.")
 @param_option
 @write_out()
 @check_option
@@ -109,7 +111,7 @@ async def start(
         raise click.UsageError("--zone needs --due")
     async with using_catalog(store.client, store.places, checks=checks) as catalog:
         definition = find_pipeline(source, catalog)
-    zone = find_zone(zone or "UTC").key
+    zone = find_zone(zone or _ZONE).key
     at = local_time(parse_time(due, zone), zone) if due else None
     given = parse_params(params, {}) or None
     pipeline_id = await _pipelines(store).start(definition, once, due=at, params=given)

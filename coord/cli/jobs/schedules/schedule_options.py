@@ -19,6 +19,7 @@ from coord.workers.functions.catalog import Catalog, guess
 from coord.workers.schedules.job_settings import JOB_OPTIONS
 from coord.workers.schedules.schedule import (
     CatchUp,
+    Once,
     Overlap,
     Schedule,
 )
@@ -64,7 +65,7 @@ _OPTIONS = (
     _option("--title", metavar="TEXT", help="Display name, in any language."),
     _option("--description", metavar="TEXT", help="Description shown in the console."),
     _option("--cron", metavar="LINE", help="Scheduled times as a cron expression: '*/5 * * * *'."),
-    _option("--zone", help="Time zone, such as Europe/Berlin. Default: UTC."),
+    _option("--zone", help=f"Time zone, such as Europe/Berlin. Default: {Once(0).zone}."),
     _option(
         "--every", "every_ms", type=_FixedInterval(), help="Fixed time between runs: 30s, 5m, 2h."
     ),
