@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable, Sequence
 from enum import Enum
+from typing import Annotated
 
 import msgspec
 from attrs import frozen
@@ -13,6 +14,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
 from coord.version import VERSION
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fleet.functions import (
     KnownFunctions,
     Wanted,
@@ -98,6 +100,9 @@ class WorkerEntry(msgspec.Struct, frozen=True):
     failing: tuple[str, ...] = ()
     warning_kinds: tuple[str, ...] = ()
     untested: tuple[str, ...] = ()
+    # See `queue_slots.describe_capacity`.
+    _queue_capacity: Annotated[dict[str, tuple[int, int]], Since(9, is_optional=True)] = {}
+    _prefetches: Annotated[bool, Since(9, is_optional=True)] = False  # a job or more for each slot
 
     @property
     def given_queues(self) -> tuple[str, ...]:

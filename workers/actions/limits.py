@@ -2,7 +2,7 @@
 
 from coord.workers.actions.plan import Change, Plan, read_conditions
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.limits.rule import Limit, check_rule, check_rule_name
+from coord.workers.limits.rule import Limit, check_rule_for, check_rule_name
 from coord.workers.limits.store import LimitStore
 
 
@@ -19,7 +19,7 @@ async def plan_rule(job_space: JobSpace, name: str, rule: Limit | None) -> Plan:
     else:
         question = f"Set the limit {name}?"
         effect = "Waiting jobs start when the new rule allows it. Running jobs continue."
-        refusal = f"{name} already has this rule." if check_rule(rule) == own_rule else ""
+        refusal = f"{name} already has this rule." if check_rule_for(name, rule) == own_rule else ""
     return Plan(
         question=question,
         rows=[Change(name, str(view.rule or "no rule"), str(rule or "no rule"))],

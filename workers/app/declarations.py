@@ -35,8 +35,7 @@ lazy from coord.workers.functions.catalog import Catalog
 lazy from coord.workers.gates.gate import Gate, check_gate
 lazy from coord.workers.jobs.interfaces import JobClient
 lazy from coord.workers.jobs.keys import Places
-lazy from coord.workers.limits.rule import Limit, check_rule_name, name_warnings
-lazy from coord.workers.limits.rule import check_rule as check_limit
+lazy from coord.workers.limits.rule import Limit, check_rule_for, check_rule_name, name_warnings
 lazy from coord.workers.reconcile.kind import Definition
 lazy from coord.workers.reconcile.plan import Change
 lazy from coord.workers.schedules.checks import check_rule, check_schedule
@@ -154,7 +153,7 @@ class Declarations(Schedules):
         Raises:
             Misuse: the name or the rule is invalid, or the name is declared already.
         """
-        self._declare("limit", check_rule_name(name), check_limit(rule))
+        self._declare("limit", check_rule_name(name), check_rule_for(name, rule))
         for warning in name_warnings(name):
             message = f"limit {name!r:.200}: {warning}"
             if any(name in job.default_options.limits for job in self._jobs.values()):

@@ -585,7 +585,10 @@ def _suggest_remedies(
             is_dead = reason.code == FIRST_JOB_DEAD
             yield fix(f"job retry {reason.name}") if is_dead else see(f"job show {reason.name}")
         elif reason.code == LIMIT_FULL:
-            if rule := rules.get(reason.name):
+            rule = rules.get(reason.name)
+            if rule and rule.fair:
+                yield start_worker_advice(status.id.queue)
+            if rule and (rule.concurrency or rule.rate):
                 yield fix(f"limit set {shlex.quote(reason.name)}{_format_limit_options(rule)}")
         elif reason.what == "worker" and status.state is State.READY:
             yield start_worker_advice(status.id.queue)
@@ -594,6 +597,7 @@ def _suggest_remedies(
 def _format_limit_options(rule: Limit) -> str:
     """Return the options of `coord limit set` for a rule, with N for the values to raise."""
     options = " --concurrency N" if rule.concurrency else ""
+    options += " --fair" if rule.fair else ""
     options += f" --rate N --per {rule.period_ms / 1000:.12g}" if rule.rate else ""
     options += f" --burst {rule.burst}" if rule.burst else ""
     return options + (f" --cost {shlex.quote(rule.cost)}" if rule.cost else "")

@@ -11,6 +11,7 @@ Deciding which job may start:
   tickets         the IDs of parked jobs, sorted by priority and arrival
   queue_access    which queues let jobs start
   usage, bucket   slots in use, and tokens left (no I/O)
+  fair_windows    how many jobs a fair limit admits, from the slots of the workers (no I/O)
   terms           the conditions under which a job is admitted (no I/O)
   ledger          tokens that producers have taken without the steward (no I/O)
   demand          estimates how many jobs a rate would admit with more workers
@@ -18,6 +19,7 @@ Deciding which job may start:
 Admitting jobs:
   chore, mirror      the steward's loop, and its copy of the keys
   work_queue         which limits that loop checks next, and when
+  fair_turns         keeps ready jobs under a fair limit from being overtaken
   permits, handover  workers pass slots on without the steward
   revoker            parks admitted jobs again that cannot start
   orphans            removes finished jobs from the waiting lines of order keys

@@ -59,6 +59,7 @@ from coord.workers.jobs.lifecycle.transitions import (
 from coord.workers.jobs.operations.debounce import is_debounced, release_key
 from coord.workers.limits.blocked_lines import retry_first_jobs
 from coord.workers.limits.corrections import wake_superseded
+from coord.workers.limits.fair_turns import FairTurns
 from coord.workers.limits.lanes import LaneKey
 from coord.workers.limits.ledger import settlement_ops
 from coord.workers.limits.mirror import LimitMirror
@@ -150,6 +151,7 @@ class _Admission:
         self._changed = asyncio.Event()
         self._access = QueueAccess(tenure, mirror, lambda: self._limits.call([_LANES]))
         self._revoker = Revoker(tenure, timer, mirror, self._access, fence)
+        self._turns = FairTurns(tenure, mirror, lambda limit: self._limits.call([limit]))
         self._is_check_due = self._has_invited = False
 
     async def run(self) -> None:
@@ -158,8 +160,10 @@ class _Admission:
         limit_names = await self._mirror.read_heads(WINDOW_MIN)
         self._schedule_work(limit_names)
         try:
-            await first_of(self._follow(), self._admit(), self._park())
+            sizing = self._turns.follow_workers(self._schedule_work)
+            await first_of(self._follow(), self._admit(), self._park(), sizing)
         finally:
+            await self._turns.close()
             await self._access.close()
 
     async def _delete_old_permits(self) -> None:
@@ -292,9 +296,11 @@ class _Admission:
             self._changed.clear()
             await self._write(self._permits.take_revocations())
             freed_limits = await self._prepare(with_check=_CHECK in names)
+            self._turns.review()
             round_ = _Round(self._tenure, self._mirror, self._fence, self._timer, self._access)
             with self._mirror.backlog.choosing():
                 is_current = await round_.run(list(dict.fromkeys((*names, *freed_limits))))
+            self._turns.review(round_.served)
             if names != [_CHECK] and not self._mirror.lanes.is_empty:
                 self._check_later()
             for lane in round_.missed:

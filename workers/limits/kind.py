@@ -17,7 +17,7 @@ from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.limits.rule import (
     Limit,
     SignedLimit,
-    check_rule,
+    check_rule_for,
     check_rule_name,
     decode_rule,
     encode_rule,
@@ -41,7 +41,7 @@ class LimitKind(Kind[Limit]):
 
     def definition(self, name: str, rule: Limit) -> Definition[Limit]:
         """Return the declaration of a rule; raise Misuse if it or its name is invalid."""
-        definition = Definition(self, check_rule_name(name), check_rule(rule))
+        definition = Definition(self, check_rule_name(name), check_rule_for(name, rule))
         for warning in rule_warnings(name, rule):
             log.warning("limit %.200r: %s", name, warning)
         return definition
@@ -64,7 +64,7 @@ class LimitKind(Kind[Limit]):
 
     def build(self, name: str, fields: Fields) -> Limit:
         """Build a rule from its fields; raise Misuse if it is invalid."""
-        return check_rule(Limit(**fields))
+        return check_rule_for(name, Limit(**fields))
 
     def groups(self, stored: Fields, declared: Fields) -> list[tuple[str, ...]]:
         """Return the fields that must change together: a rate and its period."""

@@ -9,7 +9,7 @@ unless that has a rule of its own, or fits a longer pattern.
 
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 from attrs import frozen
@@ -30,6 +30,7 @@ from coord.workers.jobs.fields.limit_names import (
 )
 from coord.workers.jobs.fields.limit_names import QUEUE as QUEUE
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.job import Job
 
 COST_CHARS_MAX = 200
@@ -48,6 +49,9 @@ class Limit(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=Tr
             allows in 50 ms, but at least 1.
         cost: the name of the argument, or else the header, that holds each job's cost. The other
             numbers then count cost units instead of jobs. With "", each job costs 1.
+        fair: only for the limit "queue.Q". Admit about as many jobs as the queue's live workers
+            have slots for, so that jobs with different limits, such as "customer.{customer}", take
+            turns. A `concurrency` or `rate` applies too.
     """
 
     concurrency: int = 0
@@ -55,6 +59,7 @@ class Limit(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=Tr
     period_ms: int = 1_000
     burst: int = 0
     cost: str = ""
+    fair: Annotated[bool, Since(9)] = False
     if TYPE_CHECKING:
         period: Duration = ALIAS
 
@@ -64,7 +69,7 @@ class Limit(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=Tr
         return burst_of(self.rate, self.period_ms, self.burst)
 
     def __str__(self) -> str:
-        parts = []
+        parts = ["fair turns"] if self.fair else []
         if self.concurrency:
             parts.append(f"{self.concurrency} at once")
         if self.rate:
@@ -94,12 +99,35 @@ def check_rule(rule: Limit) -> Limit:
     if not isinstance(cost, str) or len(cost) > COST_CHARS_MAX:
         detail = f"cost {rule.cost!r:.100}: must be the name of an argument or a header"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-    if not rule.concurrency and not rule.rate:
+    if type(rule.fair) is not bool:
+        raise error_from(
+            ErrorCode.INVALID_OPTION, f"fair {rule.fair!r:.100}: must be True or False"
+        )
+    if rule.fair and rule.cost:
+        detail = "a fair limit counts jobs, so it cannot have a cost; use another limit for that"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    if not (rule.concurrency or rule.rate or rule.fair):
         raise error_from(
             ErrorCode.INVALID_OPTION,
             "a limit needs a concurrency or a rate; to stop all jobs, pause their queue",
         )
     return rule
+
+
+def check_rule_for(name: str, rule: Limit) -> Limit:
+    """Return a rule if it is valid for the limit `name`; otherwise raise Misuse."""
+    if check_rule(rule).fair and queue_of(name) is None:
+        detail = (
+            f"limit {name!r:.200}: only the limit of a queue can be fair; set it on 'queue.NAME',"
+            " and give the jobs a limit such as 'customer.{customer}'"
+        )
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    return rule
+
+
+def with_window(rule: Limit, window: int) -> Limit:
+    """Return a fair rule with its window as the concurrency, unless its own is lower."""
+    return msgspec.structs.replace(rule, concurrency=min(window, rule.concurrency or window))
 
 
 def rule_warnings(name: str, rule: Limit) -> list[str]:

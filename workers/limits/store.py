@@ -4,13 +4,14 @@ import asyncio
 import logging
 from collections.abc import Iterable, Mapping, Sequence
 
-from attrs import evolve, frozen
+from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.client.reserve import using_reserve
 from coord.errors import MaybeDone, Misuse, Unavailable
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
+from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.key_counts import count_by_folder
 from coord.recipes.parts.paging import Pages, read_each, read_keys
@@ -28,15 +29,18 @@ from coord.workers.jobs.lifecycle.transitions import read_admission
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.limits.bucket import Bucket, decode_bucket, deduct_tokens
+from coord.workers.limits.fair_windows import FairWindows
 from coord.workers.limits.kind import LimitKind
 from coord.workers.limits.ledger import bucket_in, units_after
 from coord.workers.limits.rule import (
+    NUMBER_MAX,
     Limit,
     StoredRule,
     check_rule_name,
     queue_of,
     rule_for,
     stored_rule,
+    with_window,
 )
 from coord.workers.limits.usage import bucket_of, capacity, room_of
 from coord.workers.reconcile.reconciler import collect
@@ -79,12 +83,14 @@ class LimitView:
     pattern: str = ""
     is_paused: bool = False
     units: int | None = None
+    _window: int = field(default=NUMBER_MAX, repr=False)  # see `_add_windows`
 
     @property
     def room(self) -> int | None:
         """How many more jobs, or cost units, the limit allows now; None if it is unlimited."""
         used = self.admitted if self.units is None else self.units
-        return 0 if self.is_paused else room_of(self.rule, used, self.bucket)
+        rule = with_window(self.rule, self._window) if self.rule and self.rule.fair else self.rule
+        return 0 if self.is_paused else room_of(rule, used, self.bucket)
 
     @property
     def admitted_text(self) -> str:
@@ -209,6 +215,22 @@ async def _add_admitted_units(
     return views | {view.name: view for view in await with_each(views_with_cost, add_units)}
 
 
+async def _add_windows(
+    client: JobClient, places: Places, views: dict[str, LimitView]
+) -> dict[str, LimitView]:
+    """Fill in the windows of the fair limits, by reading the registry of workers."""
+    fair_limits = [name for name, view in views.items() if view.rule and view.rule.fair]
+    if not fair_limits:
+        return views
+    windows = FairWindows(fair_limits)
+    entry_kvs, _ = await read_all(client, places.workers, prefix=True)
+    for key, kv in entry_kvs.items():
+        windows.set_worker(key, kv)
+    return views | {
+        name: evolve(views[name], window=size) for name, size in windows.sizes().items()
+    }
+
+
 async def limit_names(client: JobClient, places: Places) -> list[str]:
     """Return the names of all limits that have a rule or jobs, in order.
 
@@ -240,6 +262,7 @@ async def count_limits(client: JobClient, places: Places, now_unix_ms: int) -> l
         for name in names
     }
     views = await _add_ledger_buckets(client, places, views, now_unix_ms)
+    views = await _add_windows(client, places, views)
     return list((await _add_admitted_units(client, places, views)).values())
 
 
@@ -469,7 +492,8 @@ class LimitStore:
     async def _read_views(self, names: Sequence[str]) -> dict[str, LimitView]:
         """Read the current state of these limits, with the first waiting job of each queue."""
         now_unix_ms = self._timer.now_unix_ms()
-        return await read_limits(self._client, self._places, dict.fromkeys(names, 1), now_unix_ms)
+        views = await read_limits(self._client, self._places, dict.fromkeys(names, 1), now_unix_ms)
+        return await _add_windows(self._client, self._places, views)
 
     async def _count_ahead(self, limit: str, job_id: JobId) -> int:
         """Count the jobs of the same queue that wait for a limit ahead of a job."""

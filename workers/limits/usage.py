@@ -6,8 +6,10 @@ passed on. It learns of the jobs that producers have admitted before it learns o
 counts can thus be too high for a moment, but are never too low.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
-from functools import lru_cache, partial
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
+
+from attrs import evolve
 
 from coord.protocol.model import KeyValue
 from coord.workers.jobs.admission.direct_admission import SUMMED_MAX
@@ -27,11 +29,13 @@ from coord.workers.limits.bucket import (
 )
 from coord.workers.limits.ledger import BALANCE, refund_in, units_after, units_in
 from coord.workers.limits.rule import (
+    NUMBER_MAX,
     Limit,
     StoredRule,
     is_pattern,
     rule_for,
     stored_rule,
+    with_window,
 )
 from coord.workers.limits.tickets import Ticket, is_ticket, queue_in
 
@@ -50,7 +54,7 @@ def room_of(rule: Limit | None, admitted: int, bucket: Bucket | None) -> int | N
 
 def capacity(rule: Limit) -> int:
     """Return the smaller of a rule's concurrency and burst, ignoring any that it lacks."""
-    return min(filter(None, (rule.concurrency, rule.rate and rule.burst_max)))
+    return min(filter(None, (rule.concurrency, rule.rate and rule.burst_max)), default=NUMBER_MAX)
 
 
 def bucket_of(
@@ -82,7 +86,12 @@ class Usage:
 
     def __init__(self) -> None:
         self._rules: dict[str, StoredRule] = {}
-        self._rule_of = lru_cache(REMEMBERED_MAX)(partial(rule_for, rules=self._rules))
+        self._rule_of = lru_cache(REMEMBERED_MAX)(self._find_rule)
+        self._windows: Mapping[str, int] = {}
+        self.fair_limits: set[str] = set()
+        """The limits whose rule is fair."""
+        self.draining: Container[str] = ()
+        """The fair limits that admit nothing for now; see `fair_turns`."""
         self._admitted: dict[str, set[Ticket]] = {}
         self._promised: set[tuple[str, Ticket]] = set()
         """The admitted jobs that the store has not shown yet."""
@@ -113,6 +122,23 @@ class Usage:
             self._unsaved.discard(name)
         else:
             self._rules[name] = stored_rule(name, kv)
+        rule = self._rules[name].rule if kv else None
+        (self.fair_limits.add if rule and rule.fair else self.fair_limits.discard)(name)
+
+    def set_windows(self, windows: Mapping[str, int]) -> list[str]:
+        """Store the windows of all fair limits; return the limits whose window has changed."""
+        changed = [limit for limit, size in windows.items() if size != self._windows.get(limit)]
+        self._windows = windows
+        if changed:
+            self._rule_of.cache_clear()
+        return changed
+
+    def _find_rule(self, limit: str) -> StoredRule:
+        """Return the rule that applies to a limit; see `fair_windows` for a fair one."""
+        stored = rule_for(limit, self._rules)
+        if stored.rule and stored.rule.fair:
+            return evolve(stored, rule=with_window(stored.rule, self._windows.get(limit, 1)))
+        return stored
 
     def set_pause(self, limit: str, pause: bytes, *, is_set: bool) -> None:
         """Note that a pause has begun or ended."""
@@ -133,7 +159,7 @@ class Usage:
 
     def room(self, limit: str, now_unix_ms: int) -> int | None:
         """Return how many more jobs or cost units a limit admits; None for any number."""
-        if limit in self._pauses:
+        if limit in self._pauses or limit in self.draining:
             return 0
         rule = self._rule_of(limit).rule
         bucket = self._refresh_bucket(limit, now_unix_ms)[1] if rule and rule.rate else None
@@ -202,14 +228,15 @@ class Usage:
 
         This is true if the limit is paused. It is also true if the rule was set after that
         revision, and either has a rate or allows fewer concurrent jobs or cost units than are
-        admitted.
+        admitted. The window of a fair rule can shrink at any time.
         """
         if limit in self._pauses:
             return True
         stored = self._rule_of(limit)
-        if stored.rule is None or stored.revision <= admitted_revision:
+        is_newer = stored.revision > admitted_revision
+        if stored.rule is None or not (is_newer or stored.rule.fair):
             return False
-        if stored.rule.rate:
+        if is_newer and stored.rule.rate:
             return True
         return self._sum_units(limit, self._admitted) > stored.rule.concurrency
 
@@ -257,7 +284,7 @@ class Usage:
         rule = self._rule_of(limit).rule
         count = len(self._admitted.get(limit, ()))
         is_free = rule is None or (not (rule.rate or rule.cost) and count <= rule.concurrency)
-        return is_free and limit not in self._pauses
+        return is_free and limit not in self._pauses and limit not in self.draining
 
     def set_pending(self, limit: str, ticket: Ticket, *, is_pending: bool) -> bool:
         """Record whether an admitted job is yet to start; True if it stops being pending."""

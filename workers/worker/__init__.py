@@ -10,6 +10,7 @@ membership/            the worker's part in its fleet
 session_context        what the parts of a session share: its tasks and its held jobs
 held_job, held_call    a claimed job with its `Decision`; a call of a batch function
 held_bytes             limits the size of prefetched jobs and uncommitted outcomes
+queue_slots            the slots of single queues, and how many jobs a worker can run from each
 spawn_pages            keeps the jobs that an attempt spawns, if they are many
 attempt_stop           why an attempt is stopping
 shutdown               ends the worker after its jobs, within a grace period, or immediately

@@ -27,6 +27,7 @@ from coord.workers.worker.held_job import (
     HeldJob,
     claim_of,
 )
+from coord.workers.worker.queue_slots import QueueSlots
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.shutdown import Shutdown
 from coord.workers.worker.telemetry import WorkerCounters
@@ -44,17 +45,8 @@ class HeldJobs:
         """The jobs whose outcomes the store has refused, because its memory or disk is full."""
         self.taken = 0
         """How many jobs were left by other workers."""
-        self.in_capped: dict[str, set[HeldJob]] = {queue: set() for queue in queue_slots}
-        """The jobs that take the slots of each queue that has a slot limit."""
-        self._queue_slots = queue_slots
+        self.queue_slots = QueueSlots(queue_slots)
         self._idle = asyncio.Event()
-
-    def try_take_queue_slot(self, held: HeldJob) -> bool:
-        """Take a slot of the job's queue, if the queue is limited; return False if it is full."""
-        slot_holders = self.in_capped.get(held.id.queue)
-        if slot_holders is not None and len(slot_holders) < self._queue_slots[held.id.queue]:
-            slot_holders.add(held)
-        return slot_holders is None or held in slot_holders
 
     def forget(self, jobs: Sequence[HeldJob]) -> None:
         """Drop jobs whose outcomes the store has answered."""

@@ -237,7 +237,7 @@ class WorkerSettings(_WorkerSettingsAliases):
         cleanup: how long jobs may clean up after the grace time, and after them the hooks of
             their processes; then they are killed.
         only_steward: it needs no queue, and also wakes durable functions without knowing any.
-        queue_slots: how many jobs of a queue it holds at most, by the name of the queue.
+        queue_slots: how many slots a queue may use, by its name. A batch uses one.
         format_level: the highest format level that it announces. A lower one keeps its space
             readable for the release of that level.
         excluded_queues: names or patterns of queues that it does not serve, even if they match a

@@ -34,6 +34,7 @@ from coord.workers.worker.held_job import Draw
 from coord.workers.worker.membership.chore_import import import_chores
 from coord.workers.worker.membership.clock_check import ClockCheck
 from coord.workers.worker.membership.registration import Registration
+from coord.workers.worker.queue_slots import describe_capacity
 from coord.workers.worker.session import WorkerSession
 from coord.workers.worker.settings import PLACES_OF_APP, WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
@@ -188,6 +189,14 @@ class Worker:
             excluded_queues=settings.excluded_queues,
             failing=session.breaker.failing if session else (),
             untested=session.breaker.untested if session else (),
+            _queue_capacity=describe_capacity(
+                slots=self._pool.slots,
+                slots_max=settings.queue_slots,
+                batches=self._pool.application.batches,
+                queue_by_function=self._pool.application.queues,
+                held_jobs=held,
+            ),
+            _prefetches=self._pace.ahead(self._pool.slots) >= self._pool.slots,
         )
 
     def restart_children(self) -> None:

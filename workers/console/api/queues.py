@@ -85,6 +85,7 @@ class LimitBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     period_ms: int = 1_000
     burst: int = 0
     cost: str = ""
+    fair: bool = False
 
     def to_rule(self) -> Limit:
         """Return the rule."""

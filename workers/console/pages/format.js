@@ -123,6 +123,7 @@ export function limitText(rule) {
   if (!rule) return "no rule";
   const per = { 1000: "second", 60000: "minute", 3600000: "hour" }[rule.period_ms] ?? formatDuration(rule.period_ms);
   return [
+    rule.fair ? "fair turns" : "",
     rule.concurrency ? `${formatNumber(rule.concurrency)} at once` : "",
     rule.rate ? `${formatNumber(rule.rate)} per ${per}` : "",
     rule.cost ? `counted in ${rule.cost}` : "",

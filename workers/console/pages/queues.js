@@ -160,6 +160,7 @@ function form(queues, refresh) {
       period_ms: Math.round(Number(fields.per) * 1000),
       burst: Number(fields.burst),
       cost: fields.cost.trim(),
+      fair: Boolean(fields.fair),
     };
     const done = (limit) => notify(`${limit.name}: ${limit.text}`);
     const options = { subject: `limit ${fields.limit}`, isForm: true, done };
@@ -200,6 +201,12 @@ function form(queues, refresh) {
         placeholder: "1 for each job",
         autocomplete: "off",
       }),
+      h(
+        "label",
+        { class: "choice" },
+        h("input", { type: "checkbox", name: "fair", "data-own": true }),
+        "Fair turns: admit the jobs of a queue as workers have slots for them",
+      ),
       h("div", { class: "acts" }, h("button", { class: "strong" }, "Save")),
     ),
   );

@@ -73,7 +73,7 @@ class ClaimerOwner(Protocol):
         ...
 
     def room_by_queue(self) -> Mapping[str, int]:
-        """Return the free slots of the queues that have their own."""
+        """Return how many more jobs fit into the queues that have their own slots."""
         ...
 
     def room_in_calls(self) -> Mapping[str, int]:

@@ -105,6 +105,10 @@ class Intake:
         ):
             mismatch = self._pool.known.fault(name, args)
             is_short = self._run_times.is_short(name)
+            # The job of a batch function gets its slot when it joins a batch.
+            needs_queue_slot = (
+                self._held.queue_slots.slots_max and name not in self._pool.application.batches
+            )
             for held in similar_jobs:
                 if (early_decision := before_start(held, self._name, now_unix_ms)) is not None:
                     decisions.append((held, early_decision))
@@ -116,7 +120,7 @@ class Intake:
                     refusal := self.breaker.refusal(held)
                 ):
                     decisions.append((held, refusal))
-                elif self._held.in_capped and not self._held.try_take_queue_slot(held):
+                elif needs_queue_slot and not self._runner.gatherer.try_take_queue_slot(held):
                     decisions.append((held, PutBack()))  # claimed before its slots were taken
                 else:
                     if not is_short or attempts.must_record(held.job, held.attempt):

@@ -129,9 +129,11 @@ class FreeCapacity:
         return min(room + self._gatherer.room_for_left, self._room_until_exit())
 
     def room_by_queue(self) -> Mapping[str, int]:
-        """Return the free slots of queues with their own limit; 0 for those the breaker pauses."""
-        slots = self._context.settings.queue_slots
-        room = {queue: slots[queue] - len(jobs) for queue, jobs in self._held.in_capped.items()}
+        """Return how many jobs fit into the queues that have their own slots, or are paused."""
+        free_slots = self._held.queue_slots.free()
+        room = {
+            queue: self._gatherer.count_fitting(queue, free_slots[queue]) for queue in free_slots
+        }
         return room | dict.fromkeys(self._breaker.resting_queues, 0)
 
     def room_in_calls(self) -> Mapping[str, int]:

@@ -97,13 +97,14 @@ class DecisionWriter:
         self._held.settling += len(decisions)
         unwritten_logs = self._log_writer.pending
         self._held.sizes.add_outcomes(decisions, unwritten_logs)
+        queue_slots = self._held.queue_slots
         ready_to_commit = []
         pipeline_jobs = []
         for job_and_decision in decisions:
             held, decision = job_and_decision
             held.decide(decision)
-            if self._held.in_capped:
-                self._held.in_capped.get(held.id.queue, set()).discard(held)
+            if queue_slots.slots_max:
+                queue_slots.release(held)
             if held.job.limits and held.started_unix_ms and self._context.is_claiming:
                 self._kept.on_ended(held)
             if held in self._records.pending:

@@ -1,7 +1,8 @@
 """Keeps the claimed jobs of batch functions until their call starts; see `pending_batches`.
 
-Jobs that wait for a call to fill take no slot. A call that is to start waits for a child like any
-job, and its jobs are returned if it waits too long.
+Jobs that wait for a call to fill take no slot of the worker, and share one of their queue; see
+`queue_slots`. A call that is to start waits for a child like any job, and its jobs are returned if
+it waits too long.
 
 From a queue that also has other jobs, a worker claims as it does for ordinary jobs. Jobs that
 arrive one by one are divided among the idle workers, and so are the jobs of a gate that releases
@@ -29,15 +30,18 @@ from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.queries.queues import PAUSE
-from coord.workers.limits.rule import Limit, queue_of
+from coord.workers.limits.rule import queue_of
 from coord.workers.limits.store import read_limits
+from coord.workers.limits.usage import capacity
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.held_call import HeldCall
 from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.queue_slots import QueueSlots
 from coord.workers.worker.running.isolation import runs_alone
 from coord.workers.worker.running.pending_batches import PendingBatch, PendingBatches
 
 FRESH_MS = 250  # a batch older than this checks that its queue is not paused before it starts
+ADMISSION_MS = 250  # how long a batch waits for the jobs that a fair limit is about to admit
 SIZES_MAX = 4096  # queues; a worker for a pattern meets any number of them
 
 log = EventLog("workers")
@@ -74,6 +78,7 @@ class Gatherer:
         worker: str,
         pool: ChildPool,
         timer: Timer,
+        queue_slots: QueueSlots,
         owner: GathererOwner,
     ) -> None:
         self.calls: deque[HeldCall] = deque()
@@ -83,6 +88,7 @@ class Gatherer:
         self._worker = worker
         self._pool = pool
         self._timer = timer
+        self._queue_slots = queue_slots
         self._owner = owner
         self._pending_batches = PendingBatches()
         self._sizes: dict[str, int] = {}
@@ -96,6 +102,11 @@ class Gatherer:
 
     def add(self, held: HeldJob) -> None:
         """Keep a job of a batch function; this may add to `calls`."""
+        if self._queue_slots.slots_max and not self.try_take_queue_slot(
+            held, self._pending_batches.find_companion(held)
+        ):
+            self._owner.put_back(held)
+            return
         batching = self._pool.application.batches[held.job.name]
         for full_batch in self._pending_batches.add(held, batching, self._timer.now_unix_ms()):
             takes_last_slot = self._pool.running + len(self.calls) + 1 >= self._pool.slots
@@ -103,6 +114,19 @@ class Gatherer:
                 self.start_due(before=full_batch[0])
             self._add_calls([full_batch])
         self._changed.set()
+
+    def try_take_queue_slot(self, held: HeldJob, companion: HeldJob | None = None) -> bool:
+        """Give a job its companion's slot of the queue, or a free one; False if there is none.
+
+        The queue's pending batches then start, because no job behind this one can reach them.
+        """
+        slots = self._queue_slots
+        if slots.try_take(held, slots.slot_of(companion)):
+            return True
+        for batch in self._open_batches(held.id.queue):
+            batch.latest_unix_ms = 0
+        self.recheck()
+        return False
 
     def remove(self, held: HeldJob) -> bool:
         """Remove a job from its call or pending batch; return whether it was in one."""
@@ -163,23 +187,30 @@ class Gatherer:
 
         It is 0 for a queue with jobs that need a slot each: those would only have to be returned.
         """
-        application = self._pool.application
-        if not application.batches or self.calls:
-            return 0
-        if (size := self._sizes.get(queue)) is None:
-            size = self._smallest_batch_size(
-                [
-                    name
-                    for name, function_queue in application.queues.items()
-                    if function_queue == queue
-                ]
-            )
-        open_batches = (
-            batch for batch in self._pending_batches.open.values() if batch.queue == queue
-        )
+        size = 0 if self.calls else self._estimate_size(queue)
         if not size:
             return 0
+        open_batches = self._open_batches(queue)
         return min((batch.size - len(batch.jobs) for batch in open_batches), default=size)
+
+    def count_fitting(self, queue: str, free_slots: int) -> int:
+        """Return how many jobs are likely to fit into a queue's pending batches and free slots."""
+        gaps = sum(batch.size - len(batch.jobs) for batch in self._open_batches(queue))
+        return gaps + free_slots * (self._estimate_size(queue) or 1)
+
+    def _open_batches(self, queue: str) -> list[PendingBatch]:
+        return [batch for batch in self._pending_batches.open.values() if batch.queue == queue]
+
+    def _estimate_size(self, queue: str) -> int:
+        """Return the size of a queue's next call; 0 if its jobs are likely to need a slot each."""
+        application = self._pool.application
+        if not application.batches:
+            return 0
+        if queue in self._sizes:
+            return self._sizes[queue]
+        return self._smallest_batch_size(
+            [name for name, declared in application.queues.items() if declared == queue]
+        )
 
     def missing_by_queue(self) -> dict[str, int]:
         """Return `missing` for all queues where it is not 0."""
@@ -283,14 +314,15 @@ class Gatherer:
         parameters = self._pool.known.functions.get(batch.key[1])
         declared = parameters.limits if parameters else ()
         sizes = [
-            _admitted_count_max(view.rule)
+            capacity(view.rule)
             for name, view in views.items()
             if view.rule and (view.waiting_count or name in declared or queue_of(name))
         ]
         if batch.limits == limits:
             size = batch.size_by_limits = min([batch.size, *sizes])
-            rules = (view.rule for view in views.values() if view.rule and view.waiting_count)
+            rules = [view.rule for view in views.values() if view.rule and view.waiting_count]
             fills_ms = [size * rule.period_ms // rule.rate for rule in rules if rule.rate]
+            fills_ms += [ADMISSION_MS for rule in rules if rule.fair]
             batch.filled_unix_ms = batch.opened_unix_ms + max(fills_ms, default=0)
 
     async def _has_more_left(self, batch: PendingBatch) -> bool:
@@ -312,8 +344,3 @@ class Gatherer:
 
     def _add_calls(self, calls: Iterable[Sequence[HeldJob]]) -> None:
         self.calls += (HeldCall.of(jobs, asyncio.get_running_loop().time()) for jobs in calls)
-
-
-def _admitted_count_max(rule: Limit) -> int:
-    """Return how many jobs a rule admits while none of them starts."""
-    return min(filter(None, (rule.concurrency, rule.rate and rule.burst_max)))

@@ -15,6 +15,7 @@ soon as one of these conditions is true:
 - The batch has as many jobs as a limit allows at a time (see below).
 - One of its jobs has waited for `wait`, and a long job of another function would take the last free
   slot.
+- Another job needs the batch's slot of `--queue-slots`.
 - The worker is collecting more than 64 batches, or more than 64 MiB of jobs in total. The oldest
   batches then start.
 
@@ -23,7 +24,7 @@ Some limits apply to only some of the function's jobs, such as a limit per tenan
 starts the call early only if more jobs were already waiting for the limit.
 
 While a rate limit is delaying jobs, the worker waits until the rate allows a full batch, but no
-longer than `wait`.
+longer than `wait`. While a fair limit is delaying jobs, it waits a moment for their admission.
 """
 
 from collections.abc import Callable
@@ -54,7 +55,7 @@ class PendingBatch:
         latest_unix_ms: then it starts in any case.
         limits: the limits that all its jobs are under.
         size_by_limits: how many of them these limits admit at a time; None until that is known.
-        filled_unix_ms: until then, a rate that holds jobs back is still admitting more for it.
+        filled_unix_ms: until then, a limit that holds jobs back is still admitting more for it.
         taken: how many of its jobs were left by other workers, or released by a gate.
     """
 
@@ -128,6 +129,11 @@ class PendingBatches:
         self._update_totals(batch, held, 1)
         is_full = len(batch.jobs) >= batch.size or batch.size_bytes >= CALL_BYTES_MAX
         return [self.close(batch)] if is_full else []
+
+    def find_companion(self, held: HeldJob) -> HeldJob | None:
+        """Return a job of the batch that `add` would put this job into; None for a new batch."""
+        batch = None if runs_alone(held) else self.open.get(_batch_key(held))
+        return next(iter(batch.jobs)) if batch else None
 
     def remove(self, held: HeldJob) -> bool:
         """Remove a job; return whether it was here."""

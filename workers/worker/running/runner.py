@@ -70,7 +70,7 @@ class Runner:
         self.log_writer = LogWriter(client, places, timer)
         self.stops = PipelineStops(client, places, held, self._on_checked, self._abort)
         self.run_stops = RunStops(client, places, held, self._abort)
-        self.gatherer = Gatherer(client, places, name, pool, timer, self)
+        self.gatherer = Gatherer(client, places, name, pool, timer, context.held.queue_slots, self)
         self.start_group = StartGroup()
         self.records = ClaimRecords(
             client, pool, context.timer, self.start_group, self._on_recorded
@@ -123,7 +123,8 @@ class Runner:
 
     def resume(self, held: HeldJob) -> None:
         """Take over a running job that an earlier session has started."""
-        self._held.try_take_queue_slot(held)
+        call = next((call for call in self._pool.calls if held in call.members), None)
+        self._held.queue_slots.try_take(held, call)
         self.records.add_running(held)
         self.dispatcher.add_running(held)
         if held.job.metered:
@@ -211,6 +212,9 @@ class Runner:
 
     def on_returned(self, jobs: Sequence[HeldJob]) -> None:
         """Put jobs that a child has returned at the front of the backlog."""
+        for held in jobs:  # all first, so that the jobs of a call can share a slot again
+            if held.job.name in self._pool.application.batches:
+                self._held.queue_slots.release(held)
         for held in reversed(jobs):
             if held.cancel_reason is not None or held.needs_token or not self._context.is_claiming:
                 self._queue([held])  # which ends it, or returns it to the queue

@@ -69,6 +69,11 @@ def limit() -> None:
     help="Count units, such as tokens, instead of jobs. This argument or header holds "
     "each job's units.",
 )
+@click.option(
+    "--fair",
+    is_flag=True,
+    help="For queue.Q: admit jobs as workers have slots for them, so that customers take turns.",
+)
 @known_option
 @write_out()
 @with_job_store
@@ -81,6 +86,7 @@ async def set_(
     period_ms: int,
     burst: int | None,
     cost: str,
+    fair: bool,
     only_known: bool,
 ) -> None:
     """Set or replace the limit NAME.
@@ -95,9 +101,12 @@ async def set_(
     Example:
         coord limit set 'tenant.*' --concurrency 2
         coord limit set queue.mail --concurrency 10
+        coord limit set queue.parse --fair
         coord limit set provider --rate 100 --per 60 --burst 20
     """
-    rule = Rule(concurrency or 0, rate or 0, period_ms=period_ms, burst=burst or 0, cost=cost)
+    rule = Rule(
+        concurrency or 0, rate or 0, period_ms=period_ms, burst=burst or 0, cost=cost, fair=fair
+    )
     limits = _limits(store)
     name = check_rule_name(name)
     warn_unknown("limit", name, await known_limits(store, name), only_known=only_known)
@@ -213,7 +222,7 @@ def _row(view: LimitView) -> tuple[object, ...]:
     rate = (rule.rate, f"{per:g}", rule.burst_max) if rule.rate else ("", "", "")
     return (
         view.name,
-        "paused" if view.is_paused else rule.concurrency or "",
+        "paused" if view.is_paused else rule.concurrency or ("fair" if rule.fair else ""),
         *rate,
         view.admitted,
         view.waiting_count,
@@ -232,6 +241,7 @@ def _view_json(view: LimitView) -> dict[str, object]:
         "period_ms": rule.period_ms if rule and rule.rate else None,
         "burst": rule.burst_max if rule and rule.rate else None,
         **({"cost": rule.cost, "units": view.units} if rule and rule.cost else {}),
+        **({"fair": True} if rule and rule.fair else {}),
         **({"paused": True} if view.is_paused else {}),
         "admitted": view.admitted,
         "waiting": view.waiting_count,

@@ -15,6 +15,7 @@ from coord.errors import CoordError, ErrorCode, MaybeDone, NotDone, Unavailable
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
 from coord.recipes.parts.waits import until_gone
 from coord.workers.formatting.job_text import when
+from coord.workers.jobs.fields.private_fields import without_private
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.worker.settings import SLOTS_MAX
@@ -255,7 +256,7 @@ def _unknown(name: str) -> CoordError:
 def _json(worker_info: WorkerFunctions) -> dict[str, Any]:
     """Return the state of a worker for JSON; functions are None if unknown."""
     functions = sorted(worker_info.known.functions) if worker_info.known is not None else None
-    return {**msgspec.to_builtins(worker_info.worker), "functions": functions}
+    return {**without_private(msgspec.to_builtins(worker_info.worker)), "functions": functions}
 
 
 def _queues(entry: WorkerEntry) -> str:

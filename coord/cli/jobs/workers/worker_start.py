@@ -250,7 +250,8 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "--queue-slots",
     multiple=True,
     metavar="QUEUE=N",
-    help="Limit the slots that one queue can use, such as video=1. May be repeated.",
+    help="Limit the slots that one queue can use, such as video=1. A batch uses one. May be "
+    "repeated.",
 )
 @click.option(
     "--child-memory-hard",

@@ -1,0 +1,101 @@
+"""Keeps the turns of lanes under a fair limit, from their admission until a worker claims them.
+
+Workers claim the oldest ready job, so a customer with an old backlog would overtake every other
+customer's ready job, again and again. Invariant: a job is admitted only if the ready jobs of its
+queue are from its own lane or its own round. Otherwise the limit *drains*: it admits nothing until
+the last ready job is claimed. See `fair_windows` for how many jobs it then admits.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+
+from coord.client.concurrency.tasks import first_of
+from coord.protocol.requests import SortOrder
+from coord.recipes.mirror import Mirror
+from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.waits import until_gone
+from coord.workers.limits.fair_windows import FairWindows
+from coord.workers.limits.lanes import LaneKey
+from coord.workers.limits.mirror import LimitMirror
+from coord.workers.limits.rule import QUEUE
+from coord.workers.steward.chore import Tenure
+
+_ANY_LANES: LaneKey = (0, ())  # equals no lane that is under a limit
+
+
+class FairTurns:
+    """Sizes and drains the fair limits. Call `close` to end its watches."""
+
+    def __init__(self, tenure: Tenure, mirror: LimitMirror, wake: Callable[[str], None]) -> None:
+        """Prepare; `wake` is called with a limit that has finished draining."""
+        self._client = tenure.client
+        self._places = tenure.places
+        self._lanes = mirror.lanes
+        self._usage = mirror.usage
+        self._wake = wake
+        self._ready_lanes: dict[str, LaneKey | None] = {}
+        """By fair limit, the lane whose jobs may be ready; None if there is none."""
+        self._drains: dict[str, asyncio.Task[None]] = {}
+        self._limits_changed = asyncio.Event()
+
+    def review(self, served: Iterable[LaneKey] = ()) -> None:
+        """Decide which limits drain. Call this before each round, and after it with its lanes.
+
+        Raises:
+            Unavailable: a queue could not be read or watched.
+        """
+        ready_lanes = self._ready_lanes
+        for limit in [limit for limit, drain in self._drains.items() if drain.done()]:
+            self._drains.pop(limit).result()
+            ready_lanes[limit] = None
+        if ready_lanes.keys() != self._usage.fair_limits:
+            limits = sorted(self._usage.fair_limits)
+            ready_lanes = {limit: ready_lanes.get(limit, _ANY_LANES) for limit in limits}
+            self._ready_lanes = ready_lanes
+            self._limits_changed.set()
+        for lane in served if ready_lanes else ():
+            for limit in ready_lanes.keys() & lane[1]:
+                ready_lanes[limit] = lane if ready_lanes[limit] in (None, lane) else _ANY_LANES
+        for limit, ready_lane in ready_lanes.items():
+            if ready_lane is None or limit in self._drains or not self._lanes.needs(limit):
+                continue
+            if not self._lanes.is_alone(ready_lane, [limit]):
+                self._start_drain(limit)
+        self._usage.draining = self._drains.keys()
+
+    async def follow_workers(self, on_resized: Callable[[list[str]], None]) -> None:
+        """Update the windows from the registry while any limit is fair, until cancelled."""
+        while True:
+            await self._limits_changed.wait()
+            self._limits_changed.clear()
+            if self._ready_lanes:
+                await first_of(self._size_windows(on_resized), self._limits_changed.wait())
+
+    async def close(self) -> None:
+        """End all watches."""
+        for drain in self._drains.values():
+            drain.cancel()
+        await asyncio.gather(*self._drains.values(), return_exceptions=True)
+
+    async def _size_windows(self, on_resized: Callable[[list[str]], None]) -> None:
+        windows = FairWindows(self._ready_lanes)
+        async with Mirror(self._client, self._places.workers) as registry:
+            changed_keys = list(registry.keys)
+            while True:
+                for key in changed_keys:
+                    windows.set_worker(key, registry.keys.get(key))
+                if resized_limits := self._usage.set_windows(windows.sizes()):
+                    on_resized(resized_limits)
+                changed_keys = [event.kv.key for event in await registry.change()]
+
+    def _start_drain(self, limit: str) -> None:
+        drain = self._drains[limit] = asyncio.create_task(self._until_last_is_claimed(limit))
+        drain.add_done_callback(lambda _: self._wake(limit))
+
+    async def _until_last_is_claimed(self, limit: str) -> None:
+        ready = self._places.queue(limit.removeprefix(QUEUE)).ready
+        reply = await self._client.get(
+            ready, prefix=True, limit=1, keys_only=True, sort_order=SortOrder.DESCEND
+        )
+        if last := only(reply):
+            await until_gone(self._client, last.key, last.create_revision, reply.revision)
