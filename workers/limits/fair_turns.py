@@ -94,8 +94,6 @@ class FairTurns:
 
     async def _until_last_is_claimed(self, limit: str) -> None:
         ready = self._places.queue(limit.removeprefix(QUEUE)).ready
-        reply = await self._client.get(
-            ready, prefix=True, limit=1, keys_only=True, sort_order=SortOrder.DESCEND
-        )
+        reply = await self._client.get(ready, prefix=True, limit=1, sort_order=SortOrder.DESCEND)
         if last := only(reply):
             await until_gone(self._client, last.key, last.create_revision, reply.revision)
