@@ -19,7 +19,8 @@ from coord.workers.flows.records import SUSPENDED, Kind, Record, short_name
 from coord.workers.flows.store import Choice, FlowStore, FlowView, is_like
 from coord.workers.flows.suspensions import suspended_jobs
 from coord.workers.formatting.flow_text import ROWS_MAX, describe_repeatable_steps
-from coord.workers.formatting.redaction import redacted
+from coord.workers.formatting.job_rows import format_args
+from coord.workers.formatting.redaction import TEXT_CHARS_MAX, redacted
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
@@ -70,8 +71,8 @@ async def plan_signal(
     await rehearse(job_space, lambda space: JobStore(space).signal(job_id, name, value))
     recipient = view.next_wait(name, job_space.timer.now_unix_ms())
     plan = Plan(
-        question=f"Send the signal {name}?",
-        rows=[Change(name, "not received", _describe_typed(name, value))],
+        question=f"Send the signal {name} to the job {view.found.name}?",
+        rows=[Change(name, "not received", _describe_typed(name, value)), _describe_job(view)],
         targets=(str(job_id), recipient, recipient and view.records[recipient].started_unix_ms),
         conditions=conditions,
     )
@@ -86,6 +87,12 @@ async def plan_signal(
         warning = "If it expects another type, it is suspended until you drop the signal."
         return evolve(plan, effects=[effect], notes=[warning])
     return evolve(plan, effects=[effect], refusal=_check_type(record, name, value))
+
+
+def _describe_job(view: FlowView) -> Change:
+    """Return the row that names a job with its arguments."""
+    arguments = format_args(view.found.args, chars_max=TEXT_CHARS_MAX)
+    return Change("Job", None, f"{view.found.name} {arguments}".rstrip())
 
 
 def _explain_closed_wait(view: FlowView, wait: str) -> str:
@@ -153,7 +160,7 @@ async def plan_redo(job_space: JobSpace, job_id: JobId, step: str) -> Plan:
         plan,
         question=f"Discard {count_text(len(names), 'record')} from {short_name(names[0])} on, "
         "and run their steps again?",
-        rows=rows,
+        rows=[*rows, _describe_job(view)],
         effects=[
             "Side effects of these steps, such as payments or messages, happen a second time. "
             "Nothing is undone."
@@ -171,7 +178,10 @@ async def plan_answer(job_space: JobSpace, job_id: JobId, step: str, value: obje
     return evolve(
         plan,
         question=f"Set the result of {label}?",
-        rows=[Change(label, record.status.name.lower(), _describe_typed(label, value))],
+        rows=[
+            Change(label, record.status.name.lower(), _describe_typed(label, value)),
+            _describe_job(view),
+        ],
         effects=["The step does not run. The function continues with this result."],
         refusal=_check_type(record, label, value),
     )
@@ -192,7 +202,11 @@ async def plan_resolution(
     return evolve(
         plan,
         question=f"{question} for job {job_id}?",
-        rows=[Change(view.found.name, "suspended", outcome), *_compare_arguments(view, choice)],
+        rows=[
+            Change(view.found.name, "suspended", outcome),
+            *_compare_arguments(view, choice),
+            _describe_job(view),
+        ],
         effects=effects,
         notes=[suspension.cause] if suspension and suspension.cause else [],
         prepared=suspension,
@@ -217,7 +231,7 @@ async def plan_resolution_of_all(
         async for page in suspended_jobs(job_space, queue, counted_revision):
             counts[queue] += sum(is_like(suspension, like) for suspension in page.values())
     subject = count_text(counts.total(), "job")
-    job_row, *argument_rows = plan.rows
+    job_row, *argument_rows, _ = plan.rows
     queue_rows = [
         Change(
             f"{count_text(count, f'{job_row.label} job')} in queue {queue}",

@@ -9,11 +9,12 @@ from coord.protocol.requests import Compare
 from coord.workers.actions.plan import Change, Plan, read_conditions
 from coord.workers.errors import UnknownGate
 from coord.workers.gates.conditions import condition_text, signal_names_of
-from coord.workers.gates.explanation import GateExplanation
+from coord.workers.gates.explanation import STILL_FILLING, GateExplanation
 from coord.workers.gates.gate import Gate, GatePlaces, check_gate
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.operations.filling import read_filling
 
 _REARMS = {
     "never": "stays open",
@@ -131,27 +132,39 @@ async def plan_withdraw(job_space: JobSpace, name: str, signal: str) -> Plan:
     )
 
 
-async def plan_open(job_space: JobSpace, name: str, *, one_batch: bool) -> Plan:
-    """Plan to open a gate by hand."""
+async def plan_open(job_space: JobSpace, name: str, revision: int, *, one_batch: bool) -> Plan:
+    """Plan to open a gate by hand. One batch consists of the jobs that wait at `Plan.revision`."""
+    revision = revision or (await job_space.client.txn()).revision
     seen = await _read_gate(job_space, name)
     gate = seen.explanation.gate
     state = seen.explanation.state
     after = "open permanently" if gate.rearm == "never" else "open until someone closes it"
     later_jobs = "pass regardless of the conditions"
-    if one_batch:
+    is_open_already = state.is_open and (state.by_hand or gate.rearm == "never")
+    refusal = f"Gate {name} is already open." if is_open_already else ""
+    effects = []
+    if one_batch and gate.rearm == "empty":
         after = "open for one batch"
         later_jobs = "wait for the conditions again"
-    is_open_already = state.is_open and (state.by_hand or gate.rearm == "never")
+        if gate.admit_late:
+            later_jobs = f"join this batch until the queue is empty, and then {later_jobs}"
+        filling = await read_filling(job_space.client, job_space.places, gate.queue, 0)
+        if filling.is_busy:
+            refusal = f"Gate {name} cannot be opened yet: {STILL_FILLING}."
+        elif filling.has_calls:
+            effects.append("The batch includes jobs that a program is still waiting to enqueue.")
     return Plan(
         question=f"Open {name} even though its conditions are not met?",
         rows=[
             Change(f"Gate {name}", "open" if state.is_open else "closed", after),
             Change("Future jobs", "wait", later_jobs),
         ],
+        effects=effects,
         notes=seen.notes,
-        refusal=f"Gate {name} is already open." if is_open_already else "",
-        targets=seen.round,
+        refusal=refusal,
+        targets=(seen.round, one_batch, effects),
         conditions=seen.conditions,
+        revision=revision,
     )
 
 

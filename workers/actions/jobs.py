@@ -8,6 +8,7 @@ import msgspec
 from attrs import Factory, define, evolve, frozen
 
 from coord.errors import ErrorCode, Refused
+from coord.workers.actions.approvals import with_job_approvals
 from coord.workers.actions.plan import Change, Plan
 from coord.workers.flows.records import Kind
 from coord.workers.flows.store import FlowStore, FlowView
@@ -168,6 +169,8 @@ async def plan_for_ids(job_space: JobSpace, action: JobAction, ids: Sequence[Job
     selection.obstacles.update((job_id, str(UnknownJob(job_id))) for job_id in sorted(unknown_ids))
     plan = await selection.plan()
     changed_ids = [job_id for job_id in revisions if job_id not in selection.obstacles]
+    if action.verb == "cancel":
+        plan = await with_job_approvals(job_space, plan, selection.durable_ids[:JOURNALS_MAX])
     return evolve(
         plan,
         targets=([(str(job_id), revisions[job_id]) for job_id in changed_ids], plan.warnings),
@@ -279,6 +282,11 @@ class _Selection:
         self._states[status.name][status.state] += 1
         if len(self._first) < CHECKED_MAX:
             self._first.append(status)
+
+    @property
+    def durable_ids(self) -> list[JobId]:
+        """The IDs of the durable functions among the first jobs, sorted."""
+        return sorted(status.id for status in _list_durable(self._first))
 
     async def plan(self, *, is_cut: bool = False) -> Plan:
         """Examine the first jobs, and describe the action on those that it would change."""

@@ -6,6 +6,8 @@
 from collections.abc import Iterable
 from typing import Any
 
+from coord.workers.actions.approvals import with_pipeline_approvals
+from coord.workers.actions.jobs import describe_arguments
 from coord.workers.actions.plan import Change, Plan, read_conditions, shortened
 from coord.workers.errors import PipelineEnded, PipelineStillRunning
 from coord.workers.jobs.fields.names import check_name
@@ -48,7 +50,7 @@ async def plan_signal(
         effects.append(f"The results are approved although they are outdated: {outdated_by}.")
     return Plan(
         question=question,
-        rows=[Change(name, "missing", "approved")],
+        rows=[Change(name, "missing", "approved"), *_describe_params(run)],
         effects=effects,
         refusal="" if stages else f"No stage of {run.title} is waiting for {name}.",
         targets=(pipeline, run.retries),
@@ -65,7 +67,7 @@ async def plan_reject(pipelines: PipelineStore, pipeline: str, name: str) -> Pla
     await check_may_decide(pipelines.job_space, pipeline, name, "rejected")
     return Plan(
         question=f"Reject {name} for {run.title}?",
-        rows=[Change(name, "missing", "rejected")],
+        rows=[Change(name, "missing", "rejected"), *_describe_params(run)],
         effects=[
             f"Stage {spec.approvals[name]} and the stages that need it do not run.",
             "Cleanup stages still run.",
@@ -94,7 +96,7 @@ async def plan_retry(pipelines: PipelineStore, pipeline: str, stage: str, **opti
         effects.append("The rejected stage starts only after a person has approved it.")
     return Plan(
         question=question,
-        rows=_describe_steps(await pipelines.spec(pipeline), run, steps),
+        rows=[*_describe_steps(await pipelines.spec(pipeline), run, steps), *_describe_params(run)],
         effects=effects,
         warnings=[f"Stage {step.stage}: {step.why}" for step in steps if step.why],
         targets=(pipeline, run.retries, [(step.stage, step.action) for step in steps]),
@@ -112,6 +114,7 @@ async def plan_mark_done(pipelines: PipelineStore, pipeline: str, stage: str) ->
         rows=[
             Change(f"Stage {stage}", _state_text(repair.run, stage), "done"),
             *_describe_steps(repair.spec, repair.run, later_steps),
+            *_describe_params(repair.run),
         ],
         effects=["Its failed and remaining jobs do not run. Later stages lack their results."],
         warnings=await collect_retry_warnings(pipelines.job_space, repair),
@@ -129,6 +132,7 @@ async def plan_open_gate(pipelines: PipelineStore, pipeline: str, stage: str) ->
         rows=[
             Change(f"Gate of stage {stage}", "closed", "open"),
             *_describe_steps(repair.spec, repair.run, repair.plan),
+            *_describe_params(repair.run),
         ],
         effects=["The stage runs on the input that has arrived. Approvals are still required."],
         warnings=await collect_retry_warnings(pipelines.job_space, repair),
@@ -168,15 +172,15 @@ async def plan_cancel(pipelines: PipelineStore, pipeline: str, *, hard: bool) ->
     effects = ["Waiting jobs are cancelled, and running jobs are asked to stop."]
     if stopped != unfinished:
         effects.append("Cleanup stages still run.")
-    return Plan(
+    rows = [Change(f"Stage {name}", _state_text(run, name), "cancelled") for name in stopped]
+    plan = Plan(
         question=f"Cancel {run.title}{', including the stages that always run' * hard}?",
-        rows=shortened(
-            [Change(f"Stage {name}", _state_text(run, name), "cancelled") for name in stopped]
-        ),
+        rows=[*shortened(rows), *_describe_params(run)],
         effects=effects,
         notes=[f"Unfinished jobs: {sum(stage.open for stage in explanation.stages):,}."],
         only_stops=True,
     )
+    return await with_pipeline_approvals(pipelines.job_space, plan, pipeline)
 
 
 async def plan_remove(pipelines: PipelineStore, pipeline: str) -> Plan:
@@ -187,7 +191,7 @@ async def plan_remove(pipelines: PipelineStore, pipeline: str) -> Plan:
         raise PipelineStillRunning
     return Plan(
         question=f"Delete pipeline {run.name} and its results?",
-        rows=[Change(run.title, run.state.value, "deleted")],
+        rows=[Change(run.title, run.state.value, "deleted"), *_describe_params(run)],
         targets=(pipeline, run.retries),
         conditions=conditions,
     )
@@ -195,6 +199,11 @@ async def plan_remove(pipelines: PipelineStore, pipeline: str) -> Plan:
 
 def _run_keys(pipelines: PipelineStore, pipeline: str) -> tuple[bytes, bytes]:
     return pipelines.places.run(pipeline), pipelines.places.end(pipeline)
+
+
+def _describe_params(run: Run) -> list[Change]:
+    """Return a row for each parameter, which tells runs with the same title apart."""
+    return describe_arguments((run.info and run.info.params) or {})
 
 
 def _describe_steps(spec: Pipeline, run: Run, steps: Iterable[StageRetry]) -> list[Change]:

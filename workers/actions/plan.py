@@ -7,6 +7,7 @@ one succeeds.
 
 import asyncio
 import hashlib
+import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, cast
@@ -26,6 +27,8 @@ from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.queries.lookup import range_replies
 
 ROWS_MAX = 12
+_TOKEN = re.compile(r"(?P<revision>\d+)(-(?P<approved>\d+)-(?P<released>\d+))?-(?P<digest>\w+)")
+_MARKS = ("approved", "released")
 
 
 class Change(msgspec.Struct, frozen=True):
@@ -34,6 +37,21 @@ class Change(msgspec.Struct, frozen=True):
     label: str
     before: str | None
     after: str
+
+
+@frozen
+class Approvals:
+    """The latest approvals of the work that a plan stops. A later one makes the plan stale.
+
+    Attributes:
+        revision: that of the latest approval; 0 if there is none.
+        released_unix_ms: when a stage last opened without its approval, as at a deadline.
+        conditions: that no further approval has been given.
+    """
+
+    revision: int = 0
+    released_unix_ms: int = 0
+    conditions: Sequence[Compare] = ()
 
 
 @frozen(kw_only=True)
@@ -53,7 +71,9 @@ class Plan:
         details: JSON data for a page that shows more than these texts.
         targets: JSON data that identifies what is changed, such as this wait or this pause.
         conditions: what the action's first write requires; see `read_conditions`.
-        only_stops: the action only stops work and can be undone, so its plan is never stale.
+        only_stops: the action only stops work and can be undone, so nothing but `approvals`
+            makes its plan stale.
+        approvals: see `actions.approvals`.
         revision: for a search, the revision at which it counted. The action must skip whatever has
             changed since. The token then carries this revision, and covers only `targets`.
         prepared: whatever the planner has computed for the action.
@@ -69,15 +89,30 @@ class Plan:
     targets: object = None
     conditions: Sequence[Compare] = ()
     only_stops: bool = False
+    approvals: Approvals = Approvals()
     revision: int = 0
     prepared: Any = None
 
     @property
     def token(self) -> str:
         """The text that confirms this plan, and no plan with other targets or effects."""
+        marks = (self.approvals.revision, self.approvals.released_unix_ms)
+        return "-".join(map(str, (self.revision, *(marks if any(marks) else ()), self._digest)))
+
+    def is_confirmed_by(self, token: str) -> bool:
+        """Tell whether the person who saw the plan with this token has agreed to this plan."""
+        parts = _TOKEN.fullmatch(token)
+        revision, released_unix_ms = (int((parts and parts[name]) or 0) for name in _MARKS)
+        if self.approvals.revision > revision or self.approvals.released_unix_ms > released_unix_ms:
+            return False
+        shown = parts and (int(parts["revision"]), parts["digest"])
+        return self.only_stops or shown == (self.revision, self._digest)
+
+    @property
+    def _digest(self) -> str:
         covered = self.targets if self.revision else (self.targets, self.rows, self.effects)
         text = hide_url_secrets(msgspec.json.encode(covered, order="sorted").decode())
-        return f"{self.revision}-{hashlib.sha256(text.encode()).hexdigest()[:32]}"
+        return hashlib.sha256(text.encode()).hexdigest()[:32]
 
     @property
     def lines(self) -> list[str]:
@@ -126,13 +161,12 @@ async def apply_confirmed[T](
     revision = int(revision_text) if revision_text.isdecimal() else 0
     for _ in range(TRIES_MAX):
         plan = await planner(revision)
-        if plan.only_stops and not plan.refusal:
-            return await apply(job_space, plan)
-        if plan.refusal or plan.token != token:
+        if plan.refusal or not plan.is_confirmed_by(token):
             raise StalePlan(await planner(0) if plan.revision else plan)
-        if not plan.conditions:
+        conditions = plan.approvals.conditions if plan.only_stops else plan.conditions
+        if not conditions:
             return await apply(job_space, plan)
-        client = _ConditionalClient(job_space.client, plan.conditions)
+        client = _ConditionalClient(job_space.client, conditions)
         with suppress(_ConditionFailed):
             result = await apply(job_space.through(cast("JobClient", client)), plan)
             if not client.has_failed:  # `apply` may have caught the exception

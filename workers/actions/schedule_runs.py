@@ -14,6 +14,7 @@ from attrs import evolve, frozen
 from coord.client import ops
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
+from coord.workers.actions.approvals import with_schedule_approvals
 from coord.workers.actions.plan import Change, Plan, read_conditions
 from coord.workers.errors import NoBackfill
 from coord.workers.formatting.redaction import redacted
@@ -168,7 +169,7 @@ async def plan_stop_runs(store: ScheduleStore, name: str, shown: int) -> Plan:
     """Plan to stop the runs that have started so far. `prepared` selects them.
 
     The token carries the number of the next run as its `revision`, which comes back as `shown`. So
-    it is never stale, and no later run is stopped.
+    only an approval makes it stale, and no later run is stopped.
     """
     listed = await store.get(name)
     subject = describe_schedule(listed.schedule) if listed else f"schedule {name}"
@@ -185,7 +186,7 @@ async def plan_stop_runs(store: ScheduleStore, name: str, shown: int) -> Plan:
             rows.append(Change(f"Run of {describe_time(run.due, now_unix_ms)}", before, "stopped"))
     if listed and (backfill := await store.get_backfill(name)) and not backfill.paused:
         rows.append(Change("Backfill", "running", "paused"))
-    return Plan(
+    plan = Plan(
         question=f"Stop the runs of {subject}?",
         rows=rows[-RUNS_SHOWN:],
         effects=[
@@ -198,6 +199,7 @@ async def plan_stop_runs(store: ScheduleStore, name: str, shown: int) -> Plan:
         revision=next_number,
         prepared=runs_up_to(next_number - 1),
     )
+    return await with_schedule_approvals(store.job_space, plan, [name])
 
 
 async def plan_continue(store: ScheduleStore, name: str, run_id: str, *, failed: bool) -> Plan:
@@ -362,11 +364,12 @@ async def plan_backfill_cancel(store: ScheduleStore, name: str) -> Plan:
     """Plan `store.cancel_backfill`. Progress does not make it stale, but another backfill does."""
     question = "Cancel the backfill, including its unfinished runs?"
     plan, _ = await _plan_for_backfill(store, name, question)
-    return evolve(
+    plan = evolve(
         plan,
         rows=[Change("Backfill", "unfinished", "cancelled")],
         effects=["Finished runs are not affected."],
     )
+    return await with_schedule_approvals(store.job_space, plan, [name])
 
 
 async def _plan_for_backfill(

@@ -2,6 +2,7 @@
 
 from attrs import evolve
 
+from coord.workers.actions.approvals import with_schedule_approvals
 from coord.workers.actions.plan import Plan
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job_space import JobSpace
@@ -27,6 +28,7 @@ async def plan_changes(
     corrected = [row for row in changes.planned if _is_correction(row, now_unix_ms)]
     effects = []
     notes = []
+    stopped_names = []
     for rows, subject, is_stopped, otherwise in (
         (stopping, "paused and removed", stop_runs or stop_paused_runs, "continue"),
         (corrected, "corrected", stop_runs, "continue with the old text"),
@@ -35,6 +37,7 @@ async def plan_changes(
             outcome = "are stopped" if is_stopped else otherwise
             effects.append(f"Unfinished runs of {subject} schedules {outcome}.")
             notes += await _describe_runs(job_space, rows, is_stopped=is_stopped)
+            stopped_names += [row.name for row in rows if is_stopped]
     shown = evolve(
         changes,
         changes=tuple(
@@ -50,7 +53,7 @@ async def plan_changes(
         row.stops_it(now_unix_ms) and has_same_settings(row.before, row.after)
         for row in changes.planned
     )
-    return Plan(
+    plan = Plan(
         question=f"Create {created} and change {changed} schedules{removal}?",
         effects=effects,
         notes=notes,
@@ -63,6 +66,7 @@ async def plan_changes(
         only_stops=bool(stopping) and only_pauses and not changes.conflicts,
         prepared=shown,
     )
+    return await with_schedule_approvals(job_space, plan, stopped_names)
 
 
 def _is_correction(row: Planned, now_unix_ms: int) -> bool:

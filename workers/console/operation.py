@@ -60,7 +60,7 @@ class Parameter:
 
 
 _PREVIEW = Parameter("preview", "query", bool, False)
-_EXPECT = Parameter("expect", "query", Annotated[str, msgspec.Meta(max_length=64)], False)
+_EXPECT = Parameter("expect", "query", Annotated[str, msgspec.Meta(max_length=128)], False)
 
 
 @frozen

@@ -42,7 +42,7 @@ def job_row(status: JobStatus) -> JobRow:
         **summarize_job(status),
         "attempts_max": job.attempts_max if job and not job.backoff.patient else None,
         "worker": worker_of(status),
-        "args": _format_args(describe_encoded_args(status.args or {})),
+        "args": format_args(status.args),
         "due_unix_ms": job.due_unix_ms % UNIX_MS_MAX if job and status.state is State.LATER else 0,
         "ended_unix_ms": outcome.ended_unix_ms if outcome else 0,
         "signals": list(job.signals) if job and status.state is State.LATER else [],
@@ -58,11 +58,11 @@ def _last_duration_ms(status: JobStatus) -> int | None:
     return max(0, attempts[-1].ended_unix_ms - attempts[-1].started_unix_ms)
 
 
-def _format_args(args: dict[str, object]) -> str:
-    """Return arguments as one line, shortened."""
-    parts = (f"{name}={_format_value(value)}" for name, value in redacted(args).items())
-    line = " ".join(parts)
-    return line if len(line) <= LINE_CHARS else f"{line[: LINE_CHARS - 1]}…"
+def format_args(args: dict[str, object] | None, chars_max: int = LINE_CHARS) -> str:
+    """Return a job's arguments as one line, shortened and without secrets."""
+    shown_args = redacted(describe_encoded_args(args or {}))
+    line = " ".join(f"{name}={_format_value(value)}" for name, value in shown_args.items())
+    return line if len(line) <= chars_max else f"{line[: chars_max - 1]}…"
 
 
 def _format_value(value: object) -> str:

@@ -177,7 +177,9 @@ class GateStore:
         return reply.succeeded
 
     @recorded("gate", is_rare=True)
-    async def open(self, name: str, by: str = "", *, one_batch: bool = False) -> None:
+    async def open(
+        self, name: str, by: str = "", *, one_batch: bool = False, _revision: int = 0
+    ) -> None:
         """Open a gate by hand; it then stays open until it is closed by hand or redefined.
 
         Args:
@@ -193,7 +195,9 @@ class GateStore:
             Contended: there were too many concurrent changes.
         """
         with using_reserve():
-            await self._change_manually(name, by, is_open=True, one_batch=one_batch)
+            await self._change_manually(
+                name, by, is_open=True, one_batch=one_batch, shown_revision=_revision
+            )
 
     @recorded("gate", is_rare=True)
     async def shut(self, name: str, by: str = "") -> None:
@@ -269,9 +273,12 @@ class GateStore:
                         return state if state.is_open else None
 
     async def _change_manually(
-        self, name: str, by: str, *, is_open: bool, one_batch: bool = False
+        self, name: str, by: str, *, is_open: bool, one_batch: bool = False, shown_revision: int = 0
     ) -> None:
-        """Open or close a gate for a user, retrying if the gate changes concurrently."""
+        """Open or close a gate for a user, retrying if the gate changes concurrently.
+
+        With `shown_revision`, one batch has only the jobs that were waiting at that revision.
+        """
         user = await user_of(self._client)
         reason = f"by hand ({by or user})" if by or user else "by hand"
         for _ in range(TRIES_MAX):
@@ -284,7 +291,7 @@ class GateStore:
             guards = status.guards()
             txn_ops = await forgetting(self._client, self._places, name)
             if one_batch:
-                new_state = await self._limit_to_one_batch(status, new_state)
+                new_state = await self._limit_to_one_batch(status, new_state, shown_revision)
                 signals = self._places.signals(name)
                 # Without this guard, a signal sent after the read would be deleted unseen.
                 guards.append(unchanged_since(signals, status.revision))
@@ -294,7 +301,9 @@ class GateStore:
                 return
         raise Contended
 
-    async def _limit_to_one_batch(self, status: GateStatus, open_state: GateState) -> GateState:
+    async def _limit_to_one_batch(
+        self, status: GateStatus, open_state: GateState, shown_revision: int
+    ) -> GateState:
         """Turn a manual opening into that of one batch, which the steward closes as usual.
 
         Raises:
@@ -318,7 +327,7 @@ class GateStore:
             raise Refused(f"gate {gate.name} was not opened: {STILL_FILLING}")
         if gate.admit_late:
             return replace(open_state, by_hand=False)
-        revision = status.revision
+        revision = min(shown_revision or status.revision, status.revision)
         return replace(
             open_state, by_hand=False, batch_revision=revision, is_split=filling.has_calls
         )

@@ -163,16 +163,20 @@ async def signal(request: Request, name: str, body: Signalled) -> GateRow:
     return await _explain(request, name)
 
 
-async def _plan_open(request: Request, name: str, body: ShownGate) -> Plan:
-    return await plans.plan_open(console_of(request).jobs.job_space, name, one_batch=body.one_batch)
+async def _plan_open(request: Request, name: str, body: ShownGate, revision: int) -> Plan:
+    job_space = console_of(request).jobs.job_space
+    return await plans.plan_open(job_space, name, revision, one_batch=body.one_batch)
 
 
 @operation("POST /gates/{name}/open", plan=_plan_open)
-async def open_gate(request: Request, name: str, body: ShownGate) -> GateRow:
+async def open_gate(
+    request: Request, name: str, body: ShownGate, plan: Plan | None = None
+) -> GateRow:
     """Open a gate manually."""
     console = console_of(request)
     await _check_unchanged(request, name, body.since_unix_ms)
-    await console.gates.open(name, console.user, one_batch=body.one_batch)
+    revision = plan.revision if plan else 0
+    await console.gates.open(name, console.user, one_batch=body.one_batch, _revision=revision)
     return await _explain(request, name)
 
 

@@ -8,6 +8,7 @@ from starlette.requests import Request
 
 from coord.errors import CoordError
 from coord.workers.actions import schedule_runs
+from coord.workers.actions.approvals import with_schedule_approvals
 from coord.workers.actions.plan import Plan
 from coord.workers.console.api.schedules import ONLY_STOPPED, Name, StartedRun
 from coord.workers.console.console import console_of, schedules_with_app
@@ -134,8 +135,12 @@ async def _plan_action(request: Request, body: ManySchedules) -> Plan:
         return ask_for_time(question)
     plans = await store.plan_action(body.action, body.names, until=body.until)
     plan = await plan_changes(store, question, plans)
-    is_stop = body.action in ("pause", "remove")
-    return evolve(plan, only_stops=True, prepared=None) if is_stop else plan
+    if body.action not in ("pause", "remove"):
+        return plan
+    plan = evolve(plan, only_stops=True, prepared=None)
+    return await with_schedule_approvals(
+        store.job_space, plan, body.names if body.stop_runs else ()
+    )
 
 
 @operation("POST /bulk/schedules", plan=_plan_action)
@@ -188,7 +193,9 @@ async def _plan_undo(request: Request, action: str, body: UndoAction) -> Plan:
     record = await read_action(store.client, store.places, action)
     what = {"remove": "removal", "resume": "resumption"}.get(record.what, record.what)
     question = f"Undo the {what} of {_count_schedules(record.count)} by {record.by or record.user}?"
-    return evolve(await plan_changes(store, question, plans), only_stops=record.what == "run")
+    plan = evolve(await plan_changes(store, question, plans), only_stops=record.what == "run")
+    stopped_names = [planned.name for planned in plans if plan.only_stops or body.stop_runs]
+    return await with_schedule_approvals(store.job_space, plan, stopped_names)
 
 
 @operation("POST /schedule-actions/{action}/undo", plan=_plan_undo)

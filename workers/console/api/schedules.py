@@ -14,6 +14,7 @@ from coord.client import ops
 from coord.errors import CoordError, Misuse, Refused
 from coord.workers import json_form
 from coord.workers.actions import schedule_runs
+from coord.workers.actions.approvals import with_schedule_approvals
 from coord.workers.actions.plan import Plan
 from coord.workers.actions.schedule_runs import describe_schedule, describe_sending
 from coord.workers.console.console import console_of, schedules_with_app
@@ -509,7 +510,14 @@ async def _plan_pause(request: Request, name: str, body: Pause) -> Plan:
     if body.until == "":
         return ask_for_time(f"Pause schedule {name} until when?")
     planned = await console_of(request).schedules.plan_stop("pause", name, body.until)
-    return evolve(await _plan_one(request, "Pause {}?", planned), only_stops=True)
+    plan = await _plan_one(request, "Pause {}?", planned)
+    return await _as_stop(request, plan, name, stop_runs=body.stop_runs)
+
+
+async def _as_stop(request: Request, plan: Plan, name: str, *, stop_runs: bool) -> Plan:
+    job_space = console_of(request).jobs.job_space
+    plan = evolve(plan, only_stops=True)
+    return await with_schedule_approvals(job_space, plan, [name] if stop_runs else [])
 
 
 @operation("POST /schedules/{name}/pause", plan=_plan_pause)
@@ -590,7 +598,8 @@ async def resume_schedule(
 
 async def _plan_remove(request: Request, name: str, body: Removal) -> Plan:
     planned = await console_of(request).schedules.plan_stop("remove", name)
-    return evolve(await _plan_one(request, "Remove {}?", planned, body.revision), only_stops=True)
+    plan = await _plan_one(request, "Remove {}?", planned, body.revision)
+    return await _as_stop(request, plan, name, stop_runs=body.stop_runs)
 
 
 @operation("POST /schedules/{name}/remove", plan=_plan_remove)

@@ -10,7 +10,8 @@ from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import Pages
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import operation
-from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.formatting.job_rows import format_args
+from coord.workers.jobs.job import JobId, decode_job, own_args
 from coord.workers.jobs.role_fallback import if_permitted
 
 JOBS_SEARCHED = 5_000  # of each queue
@@ -19,13 +20,17 @@ IDS_LISTED = 5
 
 
 class SignalWaitGroup(msgspec.Struct):
-    """The jobs of one function that wait for the same signals. `ids` has the first five."""
+    """The jobs of one function that wait for the same signals. `ids` has the first five.
+
+    `arguments` has the arguments of each of those as one line.
+    """
 
     queue: str
     function: str
     signals: tuple[str, ...]
     count: int
     ids: list[str]
+    arguments: dict[str, str]
 
 
 class SignalWaits(msgspec.Struct):
@@ -40,6 +45,7 @@ async def list_signal_waits(request: Request) -> SignalWaits:
     """Return the durable functions that wait for a signal, by function and signal."""
     jobs = console_of(request).jobs
     waiting = defaultdict[tuple[str, str, tuple[str, ...]], list[str]](list)
+    arguments: dict[str, str] = {}
     partial_queues = []
     queues = set[str]()
     with if_permitted():
@@ -52,12 +58,19 @@ async def list_signal_waits(request: Request) -> SignalWaits:
                 for kv in page.kvs:
                     if b"signals" in kv.value and (job := decode_job(kv.value)) and job.signals:
                         job_id = JobId.parse(f"{queue}:{kv.key.removeprefix(prefix).decode()}")
-                        waiting[queue, job.name, job.signals].append(str(job_id))
+                        ids = waiting[queue, job.name, job.signals]
+                        ids.append(str(job_id))
+                        if len(ids) <= IDS_LISTED:
+                            arguments[job_id] = format_args(own_args(job.args))
                 searched += len(page.kvs)
                 if page.more and searched >= JOBS_SEARCHED:
                     partial_queues.append(queue)
                     break
-    groups = [SignalWaitGroup(*key, len(ids), ids[:IDS_LISTED]) for key, ids in waiting.items()]
+    groups = [
+        SignalWaitGroup(*key, len(ids), listed, {job_id: arguments[job_id] for job_id in listed})
+        for key, ids in waiting.items()
+        for listed in [ids[:IDS_LISTED]]
+    ]
     return SignalWaits(groups, partial_queues)
 
 

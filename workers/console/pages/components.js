@@ -8,6 +8,9 @@ import { displayJson } from "./json.js";
 
 const SLOW_MS = 3_000; // a change without an answer is reported after this time
 
+/** The event of the window with which main.js announces that it opens a page. */
+export const PAGE_OPENED = "page-opened";
+
 const DESTRUCTIVE = /^(Cancel|Delete|Drop|Redo|Reject|Remove|Stop|Skip job|Skip cleanup)\b/;
 let remindOf = () => "";
 

@@ -132,9 +132,9 @@ export function limitText(rule) {
     .join(", ");
 }
 
-const QUOTE_OR_TIME = /\B'[^']*'|"[^"]*"|(\d{4}-\d\d-\d\d)T(\d\d:\d\d)[\d:.]*(Z|[+-]\d\d:\d\d)/g;
+const QUOTE_OR_TIME = /\B'[^']*'|"[^"]*"|`[^`]*`|(\d{4}-\d\d-\d\d)T(\d\d:\d\d)[\d:.]*(Z|[+-]\d\d:\d\d)/g;
 
-/** A message with a capital letter and readable ISO times. Quoted text and names such as `push-1` are not changed. */
+/** A message with a capital letter and readable ISO times. Quotations, commands and names are not changed. */
 export const sentence = (text) =>
   text
     .replace(/^[a-z](?=[a-z']*,?(\s|$))/, (letter) => letter.toUpperCase())

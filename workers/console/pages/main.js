@@ -1,7 +1,7 @@
 // Shows the page for the current URL, and updates it when the cluster changes.
 
 import { BASE_PATH, clearSession, get, getSession, loadRights, post } from "./api.js";
-import { errorText, link, notify } from "./components.js";
+import { errorText, link, notify, PAGE_OPENED } from "./components.js";
 import { h, morph } from "./dom.js";
 import { hasUnkeptDrafts } from "./drafts.js";
 import { formatClock, zone } from "./format.js";
@@ -55,6 +55,7 @@ async function findPage({ part, name }) {
 async function open({ anew = false } = {}) {
   const route = readRoute();
   latestRoute = route;
+  dispatchEvent(new Event(PAGE_OPENED));
   let page;
   try {
     page = await findPage(route);

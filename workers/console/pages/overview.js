@@ -53,8 +53,8 @@ export function view(data, _route, { refresh }) {
  * @param {Answer<"/api/v1/signal-waits">} waits */
 function signalWaits({ groups, partial_queues: partial }) {
   if (!groups.length && !partial.length) return null;
-  const jobs = ({ ids, count, queue, function: name }) => [
-    ids.map((id) => h("div", null, link(`/jobs/${id}`, id))),
+  const jobs = ({ ids, arguments: args, count, queue, function: name }) => [
+    ids.map((id) => h("div", null, link(`/jobs/${id}`, h("bdi", null, args[id] || id)))),
     count > ids.length &&
       link(
         `/jobs?${new URLSearchParams({ queue, name, state: "later" })}`,

@@ -9,6 +9,7 @@ import {
   isSecondClick,
   keepFocus,
   notify,
+  PAGE_OPENED,
   reminder,
   subjectOf,
 } from "./components.js";
@@ -157,12 +158,22 @@ async function askUntilDone(label, body, preview, confirm, { fields = null, deta
     box.setAttribute("aria-label", question.textContent);
   }
 
+  const address = location.href;
   await show(preview(content()));
+  if (location.href !== address) return null;
   return new Promise((resolve, reject) => {
     const close = () => {
+      removeEventListener(PAGE_OPENED, closeIfLeft);
       box.close();
       box.remove();
     };
+    // Above another page, the dialog would seem to be about what that page shows.
+    const closeIfLeft = () => {
+      if (location.href === address) return;
+      close();
+      if (!isSending) resolve(null);
+    };
+    addEventListener(PAGE_OPENED, closeIfLeft);
     backButton.onclick = box.oncancel = (event) => {
       event.preventDefault();
       if (isSecondClick(event) || isSending) return;
@@ -179,7 +190,8 @@ async function askUntilDone(label, body, preview, confirm, { fields = null, deta
         close();
         resolve({ ...confirmed, response });
       } catch (error) {
-        if (error.plan) {
+        if (!box.isConnected) reject(error);
+        else if (error.plan) {
           problem.textContent = error.plan.refusal ? CHANGED : `${CHANGED} Check the new plan before you confirm it.`;
           await show(error.plan).catch((failure) => (problem.textContent = failure.message));
           backButton.focus();

@@ -1,13 +1,15 @@
 """Two people leave dialogs open while a real worker and steward run on the virtual clock.
 
 A model that knows nothing of tokens names what each dialog is about. A confirmation must succeed
-exactly if the dialog is still about the same thing.
+exactly if the dialog is still about the same thing. A stop stays the same thing until its work gets
+an approval that the dialog has not shown.
 """
 
 import asyncio
 import random
 from collections import Counter
 from contextlib import asynccontextmanager
+from datetime import UTC, datetime
 
 import pytest
 
@@ -23,6 +25,7 @@ httpx = pytest.importorskip("httpx")
 pytest.importorskip("starlette")
 
 STEPS = 120
+APPROVAL = Approval("ok")
 
 
 class Office:
@@ -39,10 +42,15 @@ class Office:
     async def get(self, path):
         return (await self.http.get(f"/api/v1{path}")).json()
 
-    async def start_pipeline(self):
+    async def start_pipeline(self, gate=APPROVAL):
         calls = (JobTemplate("work", {}),)
-        stages = (Stage("sum", calls), Stage("pay", calls, after=("sum",), gate=Approval("ok")))
-        self.pipeline = await self.kit.pipelines.start(Pipeline("wages", stages))
+        payments = (JobTemplate("pay", {}),)
+        stages = (
+            Stage("sum", calls),
+            Stage("pay", payments, after=("sum",), gate=gate),
+        )
+        now = datetime.fromtimestamp(self.kit.store.job_space.timer.now_unix_ms() // 1000, UTC)
+        self.pipeline = await self.kit.pipelines.start(Pipeline("wages", stages), due=now)
 
     def requests(self):
         run = f"/pipelines/{self.pipeline}"
@@ -55,6 +63,7 @@ class Office:
             (f"{run}/signals", {"name": "ok"}),
             (f"{run}/reject", {"name": "ok", "reason": "no"}),
             (f"{run}/retry", {"stage": "sum", "again": True}),
+            (f"{run}/cancel", {}),
         ]
 
     async def subject(self, path, body):
@@ -71,6 +80,10 @@ class Office:
             gate = await self.get(f"/gates/{name}")
             return gate["state"] if gate["signals"] else None
         run = await self.get(f"/pipelines/{name}/details")
+        if action == "cancel":
+            prefix = self.kit.pipelines.places.signal(name, "")
+            given = (await self.kit.store.client.get(prefix, prefix=True)).kvs
+            return {kv.mod_revision for kv in given} if run["state"] == "running" else None
         if action == "retry":
             states = [stage["state"] for stage in run["stages"]]
             return run["retries"], states
@@ -92,9 +105,15 @@ async def open_office():
     async def work() -> None:
         pass
 
+    @app.job(name="pay")
+    async def pay(flow: AsyncFlow) -> None:
+        await flow.sleep(200)
+
     @app.job(name="order")
-    async def order(flow: AsyncFlow) -> None:
+    async def order(flow: AsyncFlow, number: int = 0) -> None:
         await flow.wait("approved", bool)
+        await flow.wait("shipped", str)
+        await flow.sleep(200)
 
     @asynccontextmanager
     async def open_jobs(*_):
@@ -120,12 +139,12 @@ async def play(seed, outcomes):
             if person == "time":
                 await office.kit.store.enqueue(choose.choice(("mail", "cargo")), Job("work"))
                 await office.kit.advance(seconds=choose.choice((1, 90)))
-                if (await office.get(f"/pipelines/{office.pipeline}"))["state"] == "done":
+                if (await office.get(f"/pipelines/{office.pipeline}"))["ended"]:
                     await office.start_pipeline()
                     await office.kit.run()
             elif person not in dialogs:
                 others = [dialog[:2] for dialog in dialogs.values()]
-                path, body = choose.choice(others * 8 + office.requests())
+                path, body = choose.choice(others * 4 + office.requests())
                 plan = (await office.post(path, body, preview=True)).json()
                 if not plan["refusal"]:
                     dialogs[person] = path, body, plan["token"], await office.subject(path, body)
@@ -138,21 +157,25 @@ async def confirm(office, path, body, token, seen):
     before = await office.stored()
     reply = await office.post(path, body, expect=token)
     assert seen is not None, f"{path} was offered without an effect"
-    if subject == seen:
+    is_stop = path.endswith("/cancel")
+    if subject == seen or (is_stop and subject is not None and subject <= seen):
         assert reply.status_code == 200, (path, reply.text)
+        if is_stop:
+            await office.kit.advance(seconds=1)
         assert await office.subject(path, body) != seen, path
     else:
         assert (reply.status_code, reply.json().get("code")) == (409, "stale_plan"), path
         assert await office.stored() == before, path
     await office.kit.run()
-    return path.split("/")[1], reply.status_code
+    kind = "stops" if is_stop and subject is not None else path.split("/")[1]
+    return kind, reply.status_code
 
 
 def test_a_confirmation_succeeds_exactly_if_its_dialog_is_still_true():
     outcomes = Counter()
     for seed in range(6):
         asyncio.run(play(seed, outcomes))
-    kinds = ("queues", "limits", "gates", "pipelines")
+    kinds = ("queues", "limits", "gates", "pipelines", "stops")
     assert set(outcomes) == {(kind, status) for kind in kinds for status in (200, 409)}
 
 
@@ -186,10 +209,11 @@ def test_only_one_of_two_simultaneous_confirmations_succeeds(number, monkeypatch
 def test_the_overview_lists_durable_functions_that_wait_for_a_signal():
     async def waits():
         async with open_office() as office:
-            for _ in range(2):
-                await office.kit.store.enqueue("default", Job("order"))
+            for number in (20, 21):
+                await office.kit.store.enqueue("default", Job("order", {"number": number}))
             await office.kit.run()
             return await office.get("/signal-waits")
 
     (group,) = asyncio.run(waits())["groups"]
     assert (group["function"], group["signals"], group["count"]) == ("order", ["approved"], 2)
+    assert [*group["arguments"].values()] == ["number=20", "number=21"]
