@@ -14,6 +14,7 @@ from simulation.cluster.violation import Violation
 from simulation.jobs.combinations.history import PLACES, JobTrace, Stay, run_ms
 from simulation.jobs.combinations.plan import TENANT
 from simulation.jobs.combinations.record import (
+    Cancel,
     EnqueueMethod,
     Record,
     Request,
@@ -393,7 +394,7 @@ def _is_cancelled(record: Record, trace: JobTrace, stay: Stay) -> bool:
     """Tell whether a user, a pipeline, a schedule or a parent may have cancelled a job."""
     request = record.requests[stay.label]
     if request.way is EnqueueMethod.SCHEDULE or any(
-        cancel.job == trace.id for cancel in record.cancels
+        trace.id in _ids_reached_by(record, cancel) for cancel in record.cancels
     ):
         return True
     if family := stage_of(stay.job.group):
@@ -404,6 +405,19 @@ def _is_cancelled(record: Record, trace: JobTrace, stay: Stay) -> bool:
         return is_rerun or bool(record.history.keys(places.stops_of(pipeline)))
     parents = (start.job for start in record.starts if trace.id in (start.awaits or ()))
     return stay.job.has_parent or any(cancel.job in parents for cancel in record.cancels)
+
+
+def _ids_reached_by(record: Record, cancel: Cancel) -> set[JobId]:
+    """Return the job that a cancel names, and those that have replaced it since it was chosen."""
+    ids = {cancel.job}
+    pending = [cancel.job]
+    while pending:
+        for stay in record.history.traces[pending.pop()].stays:
+            if stay.ending and stay.ending.moved_to and stay.revision >= cancel.asked_revision:
+                replacement = JobId.parse(stay.ending.moved_to)
+                pending += {replacement} - ids
+                ids.add(replacement)
+    return ids
 
 
 def _check_cancels(record: Record) -> None:

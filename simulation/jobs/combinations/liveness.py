@@ -212,7 +212,7 @@ class Rest:
         if awaits is None:
             return False
         if awaits:
-            return all(self._history.traces[child].last.is_open for child in awaits)
+            return all(self._awaited(self._history.traces[child]).last.is_open for child in awaits)
         keys = self._history.keys(PLACES.signals + f"{trace.id}/{SIGNAL}/".encode())
         return all(self._history.value(key, self._revision) is None for key in keys)
 

@@ -47,6 +47,8 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
         3411,
         5019,  # a call is given the running job of a stage that holds its unique key
         5131,  # the job of a stage waits for the key of a job behind a closed gate
+        710132,  # a function waits for the replacement of its debounced child
+        710289,  # a cancellation follows a debounced job to its replacement
         57901063,
         319046234,
         320310136,
