@@ -220,9 +220,8 @@ async def _select_replaced_children(
 async def build_stop_children_txn(job_space: JobSpace, children: Sequence[OldChild]) -> PendingTxn:
     """Build the part of a rerun's transaction that keeps old children from starting.
 
-    Its operations must come before those that delete a parent. One run has at most `STOPPED_MAX`
-    such children. If a backfill step repairs several runs, it covers the oldest, which would start
-    first, and the others depend on `cancel_replaced`.
+    Its operations must come before those that delete a parent. `check_none_continues` has limited
+    the children of one run to `STOPPED_MAX`, and a caller with several runs must keep that limit.
 
     Raises:
         Refused: the caller's role may not cancel them.
@@ -230,20 +229,21 @@ async def build_stop_children_txn(job_space: JobSpace, children: Sequence[OldChi
     if not children:
         return EMPTY_TXN
     by_id = {child.found.id: child for child in children}
-    oldest = [by_id[job] for job in newest_first(by_id)[-STOPPED_MAX:]]
-    requests = [await _build_stop_op(job_space, child.found) for child in oldest]
+    assert len(by_id) <= STOPPED_MAX
+    children = [by_id[job] for job in newest_first(by_id)]
+    requests = [await _build_stop_op(job_space, child.found) for child in children]
     nested_txns = [
         ops.txn((), requests[start : start + _REQUESTS_PER_LIST])
         for start in range(0, len(requests), _REQUESTS_PER_LIST)
     ]
     with if_permitted():
-        never = ops.modified(oldest[0].found.kv.key, "<", 0)
+        never = ops.modified(children[0].found.kv.key, "<", 0)
         await job_space.client.txn([never], nested_txns)  # only tests the permission
-        guards = tuple(*child.unchanged for child in oldest)
+        guards = tuple(*child.unchanged for child in children)
         return PendingTxn(guards, tuple(nested_txns))
     raise Refused(
-        f"permission denied: this role may not cancel {oldest[0].found.id} and the other waiting "
-        f"child jobs of the earlier run. {_advise_cancelling(oldest)}",
+        f"permission denied: this role may not cancel {children[0].found.id} and the other waiting "
+        f"child jobs of the earlier run. {_advise_cancelling(children)}",
         ErrorCode.PERMISSION_DENIED,
     )
 

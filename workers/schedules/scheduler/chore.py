@@ -38,7 +38,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.events import emit
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, ask_to_end
 from coord.workers.jobs.operations.cancellation import WAITING, build_undo_txn, cancelled
-from coord.workers.jobs.operations.old_children import build_stop_children_txn
+from coord.workers.jobs.operations.old_children import STOPPED_MAX, build_stop_children_txn
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State as JobState
@@ -56,6 +56,7 @@ from coord.workers.schedules.scheduler.cache import ScheduleCache
 from coord.workers.schedules.scheduler.expiry import build_expiry_txn, read_expiry_unix_ms
 from coord.workers.schedules.scheduler.failing_runs import find_blocking_run, retry_run_early
 from coord.workers.schedules.scheduler.incomplete_actions import read_without_incomplete_edits
+from coord.workers.schedules.scheduler.pending_intervals import advance_backfill
 from coord.workers.schedules.scheduler.periods import with_period
 from coord.workers.schedules.scheduler.plan import Plan, plan, wake_unix_ms
 from coord.workers.schedules.scheduler.recomputation.loop import Recomputer
@@ -349,7 +350,7 @@ class _Scheduler:
                 return None
             planned = Plan(state, backfill=snapshot.backfill)  # store the schedule's first state
         # Turn the plan into a transaction, and add its events and cancellations.
-        planned, retries, refusals = await self._prepare_runs(snapshot.schedule, planned, now)
+        planned, retries, refusals = await self._prepare_fitting_runs(snapshot, planned, now)
         try:
             txn, state = take(self._places, snapshot, planned, now, retries)
         except Misuse as error:
@@ -425,6 +426,18 @@ class _Scheduler:
                 await cancel_leftover_children(self._job_space, children)
                 has_tried = True
         return has_tried
+
+    async def _prepare_fitting_runs(
+        self, snapshot: ScheduleSnapshot, planned: Plan, now_unix_ms: int
+    ) -> tuple[Plan, list[PreparedRetry], list[TxnOp]]:
+        """Like `_prepare_runs`, but with one run if the step could not stop all old children."""
+        prepared = await self._prepare_runs(snapshot.schedule, planned, now_unix_ms)
+        if sum(len(retry.old_children) for retry in prepared[1]) <= STOPPED_MAX:
+            return prepared
+        assert snapshot.backfill is not None, "no other step repairs several runs"
+        first = planned.starts[:1]
+        planned = evolve(planned, starts=first, backfill=advance_backfill(snapshot.backfill, first))
+        return await self._prepare_runs(snapshot.schedule, planned, now_unix_ms)
 
     async def _prepare_runs(
         self, schedule: Schedule, planned: Plan, now_unix_ms: int

@@ -6,7 +6,7 @@ from coord.errors import Refused
 from coord.workers import App, Flow, Kit, NoRetry, Pipeline, Stage, Unique, listed
 from coord.workers.jobs.operations import old_children
 from coord.workers.schedules.manual_runs import single_run
-from coord.workers.schedules.scheduler import replaced_runs
+from coord.workers.schedules.scheduler import chore, replaced_runs
 from tests.workers.schedules.scheduler.test_old_children import DAY, denied
 
 app = App()
@@ -133,3 +133,30 @@ def test_a_backfill_waits_for_a_child_that_starts_after_the_check(kit, monkeypat
     kit.run()
     assert [run.state for run in app.schedules.runs("s")] == ["failed"]
     assert app.schedules.intervals("s")[0].state == "owed"
+
+
+@app.job
+def fan(flow: Flow) -> None:
+    text = flow.step(current_version)
+    for _ in range(2):
+        send.enqueue(text)
+    if text == "old":
+        flow.step(check)
+
+
+def test_a_backfill_stops_the_old_children_of_all_its_runs(kit, monkeypatch):
+    async def never_reached(*_, **__):
+        return []
+
+    night = Pipeline("night", (Stage("fan", listed(fan.call()), on_failure="continue"),))
+    app.schedule("s", "0 1,2,3 * * *", night)
+    kit.advance(hours=4)
+    version[:] = ["new"]
+    monkeypatch.setattr(old_children, "_cancel", never_reached)
+    for module in (old_children, chore):
+        monkeypatch.setattr(module, "STOPPED_MAX", 3)
+    app.schedules.start_backfill("s", DAY, DAY, stage="fan", again=True, max_running=3)
+    kit.advance(minutes=1)
+    app.jobs.resume("mail")
+    kit.run()
+    assert sent == ["new"] * 6
