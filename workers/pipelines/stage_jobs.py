@@ -182,6 +182,8 @@ class StageJobs:
                 f"jobs {unique_owners[job.unique]} and {job_id} have the same unique key; "
                 "retry one with `coord job retry`, or skip it with `coord pipeline give-up`"
             )
+        if job._declared_key and unique_owners.setdefault(job._declared_key, job_id) != job_id:
+            job = replace(job, _declared_key="")  # it takes the key at its claim, as at first
         revive_txn = await build_revive_txn(self.job_space, job_id, kv, job, self.changes)
         if job.is_durable and self.children is not None:
             await self.children(self.tenure, self.job_space, job_id)

@@ -353,6 +353,12 @@ class FlowKeys:
         entry = self.places.unique(unique) + self.id.encode()
         return ops.txn([ops.leased(entry, "!=", 0)], [ops.put(entry, KEPT_KEY)])
 
+    def build_retake_key_op(self, unique: str) -> TxnOp:
+        """Build the operation that returns a kept unique key to a retried job, if it is free."""
+        prefix = self.places.unique(unique)
+        may_take = [ops.missing(prefix, prefix=True), ops.exists(self.holder(unique))]
+        return ops.txn(may_take, [ops.put(prefix + self.id.encode(), KEPT_KEY)])
+
     def _build_record_holder_op(self, unique: str, lease: int) -> TxnOp:
         """Build the operation that indexes the job as a former holder of its unique key."""
         # Anyone who may write to a queue can name any unique key in a job. Only an existing entry

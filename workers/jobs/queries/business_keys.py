@@ -92,6 +92,9 @@ async def build_replay_txn(
             job.key_filling, digest_in(unique_entry.value.decode(errors="replace"))
         ):
             raise NotReplayable(f"the unique key of job {job_id} is now taken by job {holder}")
+    if job._declared_key:  # if another job has that key, this one waits for it at its claim
+        retake = FlowKeys(places, job_id).build_retake_key_op(job._declared_key)
+        key_txn = PendingTxn(key_txn.compare, (*key_txn.ops, retake))
     limit = await client.get(places.queue(job_id.queue).limit)
     replay_txn = transitions.replay(
         places, job_id, kv, job, queue_limited=bool(limit.kvs), expires_unix_ms=expires_unix_ms
