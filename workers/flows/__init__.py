@@ -41,6 +41,7 @@ In the worker process:
   older_children  finds the functions that share a child job without being recorded as its owners
   running_steps  the steps that a function is running now
   waker          wakes functions whose signals, jobs or fixes have arrived
+  shared_outcomes  keeps the outcomes of the jobs that a function shares with other callers
   suspensions    the index of suspended jobs
   retention      forwards the signals of finished functions, and deletes expired histories
 

@@ -55,6 +55,7 @@ from coord.workers.flows.messages import (
 from coord.workers.flows.older_children import find_awaited_by_others
 from coord.workers.flows.records import SUSPENDED
 from coord.workers.flows.running_steps import Clocks, RunningSteps
+from coord.workers.flows.shared_outcomes import request_copies
 from coord.workers.flows.suspensions import index_op
 from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
@@ -665,6 +666,11 @@ class Recorder:
                 ids.update(zip(missing, new_ids, strict=True))
                 flow_claim.enqueued += len(children)
                 self._on_enqueued(held, children)
+                await request_copies(
+                    self._store.job_space, flow_claim.keys, enqueue.name, enqueue.family,
+                    [(str(ids[number]), new_job) for number, new_job in jobs.items()],
+                    _build_claim_guard(held),
+                )  # fmt: skip
         except DuplicateJob as error:
             return Answer(0, taken_by=str(error.job_id))
         except Contended:
@@ -730,6 +736,13 @@ class Recorder:
             ):
                 if encoded := _encode_outcome_or_reason(await self._follow_redirect(status)):
                     outcomes[str(job)] = encoded
+        expired = [(job, group) for job, group in children if outcomes.get(job) == UNKNOWN]
+        copies = await read_keys(
+            self._client, [places.group_copies(group) + job.encode() for job, group in expired]
+        )
+        for (expired_job, _), kv in zip(expired, copies, strict=True):
+            if kv is not None and (outcome := decode_outcome(kv.value)):
+                outcomes[expired_job] = _encode_short_outcome(outcome)
         return list(outcomes.items())
 
     async def _follow_redirect(self, status: JobStatus | None) -> JobStatus | None:
@@ -803,7 +816,10 @@ def _build_change_op(keys: FlowKeys, change: Change) -> TxnOp:
             return ops.delete(keys.signals + name)
         case Edit.FORGET_CHILDREN:
             # Keep the unfinished children of a loop, so that a cancellation can find them.
-            return ops.delete(keys.children + (name and name + b"/ended/"), prefix=True)
+            group = keys.family(change.name)
+            finished = (keys.places.group_ended(group), keys.places.group_copies(group))
+            prefixes = finished if name else (keys.children,)
+            return ops.txn((), [ops.delete(prefix, prefix=True) for prefix in prefixes])
 
 
 def _collect_final_puts(flow_claim: FlowClaim, claimed_key: bytes) -> list[TxnOp] | None:

@@ -22,6 +22,7 @@ from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.waits import first_of, until_gone
+from coord.workers.flows.shared_outcomes import copy_when_ended
 from coord.workers.flows.suspensions import build_replay_txns, suspended_jobs
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.lifecycle.durable import decode_awaited, job_under, signal_name
@@ -107,9 +108,12 @@ class _Waker:
             raise errors.exceptions[0] from None
 
     async def _wait_for_key(self, kv: KeyValue) -> None:
-        prefix = self._places.awaited_retries
-        if kv.key.startswith(prefix) and (parent := job_under(prefix, kv.key)):
+        retries = self._places.awaited_retries
+        copies = self._places.awaited_copies
+        if kv.key.startswith(retries) and (parent := job_under(retries, kv.key)):
             await self._wait_for_retry(parent, kv)
+        elif kv.key.startswith(copies) and (parent := job_under(copies, kv.key)):
+            await copy_when_ended(self._tenure, self._store, parent, kv)
         else:
             await self._wait_for_awaited_jobs(kv)
 

@@ -27,6 +27,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     cancel/ID                  a request to cancel a running job
     unique/HASH/ID             the job that has a unique key; value: [when it was spawned] [digest]
                                [owners]; see `fields.owners`
+    unique/HASH.request        a job is overdue for this key, under a lease; see `scheduled_keys`
     spawn/HASH/ID              a spawned job that has yet to get this key      value: Policy
     limit/NAME/rule            the allowed number at once and per time; NAME may be a pattern
     limit/NAME/bucket          what is left of the rate, as last counted by the steward
@@ -44,6 +45,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/GROUP/open/ID        a job of the group that has not ended
     group/GROUP/ended/ID       a job of the group that has ended          value: JobOutcome
     group/GROUP/kept/ID        one that was cancelled or expired, for replay   value: Job, or none
+    group/GROUP/copy/ID        a job that a durable function shares       value: JobOutcome
     group/@error/Q/KIND/STATE/MS/ITEM   a dead or retrying job, by its error   value: ErrorKind
     group/@turn/LINE/REV/ITEM   a due retry that waits for an earlier job   value: TurnEntry
     group/@aside/Q/ITEM        a failing job that holds up no other work; see `aside_jobs`
@@ -72,6 +74,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     signal/ID/NAME/SEQ         a signal that no wait has taken            value: SentSignal
     awaited/ID                 the jobs that a durable function has last waited for
     awaited/@retry/ID          the dead job whose retry wakes a suspended function   value: ID
+    awaited/@copy/ID/FAMILY/JOB   a request for a copy; see `shared_outcomes`   value: call
     cancel/undo/ID             a request to cancel and undo a durable job   value: UserAction
     outbox/ROW/ID              the receipt for a row of an outbox, under a lease for its time
     outbox/ahead/HASH/TIME/ID  a row with this unique key was enqueued ahead of the relay
@@ -249,6 +252,10 @@ class Places:
         """Return the prefix for the one job that has a unique key."""
         return self.uniques + unique.encode() + b"/"
 
+    def unique_request(self, unique: str) -> bytes:
+        """Return the key by which an overdue job asks the next holder of a unique key to wait."""
+        return self.uniques + unique.encode() + b".request"
+
     @property
     def spawns(self) -> bytes:
         """The prefix of the entries of pending spawns."""
@@ -414,6 +421,10 @@ class Places:
     def group_ended(self, group: str) -> bytes:
         """Return the prefix of a group's jobs that have ended."""
         return self.space + b"group/" + group.encode() + b"/ended/"
+
+    def group_copies(self, group: str) -> bytes:
+        """Return the prefix of the outcomes that a durable function shares with other callers."""
+        return self.space + b"group/" + group.encode() + b"/copy/"
 
     def group_kept(self, group: str) -> bytes:
         """Return the prefix of a group's jobs that were cancelled or expired, kept for replay."""
@@ -623,6 +634,11 @@ class Places:
     def awaited_retries(self) -> bytes:
         """The prefix of the dead jobs that have suspended functions; 0.12.0 skips these keys."""
         return self.awaited + b"@retry/"
+
+    @property
+    def awaited_copies(self) -> bytes:
+        """The prefix of the requests to copy the outcomes of shared jobs; 0.12.0 skips them."""
+        return self.awaited + b"@copy/"
 
     @property
     def waker(self) -> bytes:

@@ -35,6 +35,7 @@ PAGE_ENTRIES = 256
 TRIES_MAX = 3  # in a row for one key; then the others have their turn
 STUCK_PAUSE_MS = 100  # if no spawn could be carried out
 CANCEL_PAUSE_MS = 1_000  # if all wait for holders to stop, which an undo can make long
+REQUEST_DELAY_MS = 30_000  # covers several checks of the job that has requested the key
 
 log = EventLog("steward")
 
@@ -149,6 +150,7 @@ async def _enqueue_next_spawn(
     new_job = replace(
         effective_jobs[index], origin=replace(origin, compare=(tenure.guard(), *origin.compare))
     )
+    new_job = await _delay_if_requested(job_space, new_job)
     for _ in range(TRIES_MAX):
         try:
             job_id = await try_enqueue(job_space, new_job)
@@ -164,6 +166,15 @@ async def _enqueue_next_spawn(
                 await commit_txns(tenure, [PendingTxn(origin.compare, origin.ops)])
             return True
     return False
+
+
+async def _delay_if_requested(job_space: JobSpace, new_job: NewJob) -> NewJob:
+    """Delay a spawn so that an overdue job can borrow its key; see `scheduled_keys`."""
+    job = new_job.job
+    if not (await job_space.client.get(job_space.places.unique_request(job.unique))).kvs:
+        return new_job
+    due_unix_ms = max(job.due_unix_ms, job_space.timer.now_unix_ms() + REQUEST_DELAY_MS)
+    return replace(new_job, job=replace(job, due_unix_ms=due_unix_ms))
 
 
 def _build_dead_txn(job_space: JobSpace, spawn: _Pending, cause: str) -> PendingTxn:

@@ -10,6 +10,7 @@ from coord.client import ops
 from coord.workers import Kit, State, StepFailed
 from coord.workers.flows.records import Kind, Record, Status, decode_record
 from coord.workers.flows.values import Values
+from coord.workers.jobs.fields.headers import LENT_KEY
 from coord.workers.jobs.fields.stored_fields import level_of
 from coord.workers.jobs.job import Job, decode_job
 from coord.workers.jobs.keys import Places
@@ -48,4 +49,8 @@ def test_the_forms_of_level_9_stay_readable():
     group = Values(None, "").decode_error(bytes.fromhex(golden["group"]), StepFailed("failed"))
     assert group.subgroup(KeyError).exceptions[0].args == ("sofa",)
     assert golden["awaited_retries"].encode() == Places().awaited_retries
+    assert golden["awaited_copies"].encode() == Places().awaited_copies
+    assert golden["group_copies"].encode() == Places().group_copies("family")
+    assert golden["unique_request"].encode() == Places().unique_request("hash")
+    assert golden["lent_key"] == LENT_KEY
     assert golden["kept_key"].encode() == KEPT_KEY

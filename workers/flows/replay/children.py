@@ -14,8 +14,8 @@ cancelled:
 Results and shared children:
 
 - A child's outcome is stored until its parent ends, or finishes the current round of a loop. If the
-  child has a `group`, or already existed with the same unique key, the child's own `result_ttl`
-  applies instead.
+  child has a `group`, its own `result_ttl` applies instead. See `shared_outcomes` for a job that is
+  shared through its unique key.
 - `app.results` yields results after all jobs have ended. With `as_ended=True`, the function is
   replayed whenever some jobs end.
 - A result has the class that the child returned. If no type note applies, the parent gets the

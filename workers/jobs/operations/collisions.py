@@ -20,6 +20,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import batched
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from coord.client import ops
 from coord.errors import CoordError
 from coord.protocol.limits import TXN_OPS_MAX
@@ -29,7 +31,7 @@ from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import BeingCancelled, KeyClash
 from coord.workers.jobs.fields.encoded import is_marked
 from coord.workers.jobs.fields.fillings import clashes, digest_in
-from coord.workers.jobs.fields.headers import SCHEDULED_CALLER
+from coord.workers.jobs.fields.headers import LENT_KEY, SCHEDULED_CALLER
 from coord.workers.jobs.fields.owners import owners_in
 from coord.workers.jobs.job import Job, JobId, enqueued_revision
 from coord.workers.jobs.job_space import JobSpace
@@ -172,7 +174,13 @@ async def join_holders(
 
     A key is omitted from the result if its call must be retried, as after freeing a borrowed key.
     """
-    if borrowed_keys := [conflict.entry.key for conflict in collisions if conflict.is_with_caller]:
+    # The caller's entry may be the second one, if the holder has lent it the key.
+    borrowed_keys = [
+        job_space.places.unique(conflict.new.job.unique) + caller.encode()
+        for conflict in collisions
+        if (caller := conflict.new.job.headers.get(SCHEDULED_CALLER))
+    ]
+    if borrowed_keys:
         await job_space.client.txn(success=map(ops.delete, borrowed_keys))
         collisions = [conflict for conflict in collisions if not conflict.is_with_caller]
     errors = await check_collisions(job_space, collisions)
@@ -182,6 +190,11 @@ async def join_holders(
         if joins and not await add_owner(job_space, new_job.job, entry, holder):
             del errors[new_job.job.unique]
     return errors
+
+
+def with_lent_key(job: Job) -> Job:
+    """Return a job that starts only when no other job has its key; see `scheduled_keys`."""
+    return replace(job, headers=job.headers | {LENT_KEY: "1"})
 
 
 def find_key_clash(new_job: NewJob, holder: JobStatus | None) -> KeyClash | None:

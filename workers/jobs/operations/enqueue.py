@@ -31,6 +31,7 @@ from coord.workers.jobs.calls.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.calls.order import check_order
 from coord.workers.jobs.errors import BeingCancelled, DuplicateJob
 from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.fields.headers import LENT_KEY
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.owners import (
     inherit_owners,
@@ -44,7 +45,12 @@ from coord.workers.jobs.keys import Places, QueueKeys
 from coord.workers.jobs.lifecycle.transitions import DueKind, PendingTxn, due_delete, queue_limit
 from coord.workers.jobs.lifecycle.transitions import enqueue as enqueue_step
 from coord.workers.jobs.operations.cancellation import WAITING, cancelled
-from coord.workers.jobs.operations.collisions import collision, join_holders, read_holders
+from coord.workers.jobs.operations.collisions import (
+    collision,
+    join_holders,
+    read_holders,
+    with_lent_key,
+)
 from coord.workers.jobs.operations.debounce import (
     build_withdraw_txn,
     can_join,
@@ -59,7 +65,7 @@ from coord.workers.jobs.operations.moves import build_redirect_ops
 from coord.workers.jobs.operations.ownership import add_owner, last_call, release_from_owners
 from coord.workers.jobs.queries.lookup import find, range_replies
 from coord.workers.jobs.queries.status import JobStatus
-from coord.workers.jobs.role_fallback import send
+from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.states import State
 
 _POLICIES = tuple(WhenTaken)
@@ -369,17 +375,21 @@ async def _debounce(
     may_not_run_again = (
         is_running or holder_status.kv.claims or holder_status.cancel_reason is not None
     )
-    if may_not_run_again or not can_stand_for(new_job.job, holder_status.job):
+    has_same_id = (holder_status.id.queue, holder_status.id.priority) == (
+        new_job.queue,
+        new_job.priority,
+    )
+    if (
+        may_not_run_again
+        or not can_stand_for(new_job.job, holder_status.job)
+        or not (has_same_id or new_job.job.is_staged or await _may_change_id(job_space))
+    ):
         return await _take_key(
             job_space, new_job, unique_entry, PendingTxn((), (ops.delete(unique_entry.key),))
         )
     owners = owners_in(with_joined_owner(unique_entry.value, new_job.job.group))
     job = with_debounce(new_job.job, new_job.wait_max_ms, holder_status.job)
     job = for_owners(job, holder_status.job, owners)
-    has_same_id = (holder_status.id.queue, holder_status.id.priority) == (
-        new_job.queue,
-        new_job.priority,
-    )
     can_update_in_place = has_same_id and can_join(new_job.queue, holder_status.job, job)
     if not can_update_in_place or (
         holder_status.state is State.READY
@@ -418,6 +428,14 @@ async def _debounce(
     if owners and not (entry and await add_owner(job_space, new_job.job, entry, holder_status.id)):
         return None
     return holder_status.id
+
+
+async def _may_change_id(job_space: JobSpace) -> bool:
+    """Tell whether a debounced job may be replaced by one with its number and another ID."""
+    # A steward of 0.12.0 could take the two for one job, and forget both.
+    with if_permitted():
+        return await job_space.levels.is_reached(9)
+    return False
 
 
 def _covers(kv: KeyValue, holder_status: JobStatus, job: Job) -> bool:
@@ -491,6 +509,8 @@ async def _replace(
             ),
         )
         holder_status = evolve(holder_status, job=replace(holder_status.job, group=""))
+    if holder_status.job and LENT_KEY in holder_status.job.headers:  # the borrower may still run
+        new_job = replace(new_job, job=with_lent_key(new_job.job))
     reason = f"replaced by another {new_job.job.name}"
     cancel_txn = await cancelled(job_space, holder_status, reason, code=cause_codes.REPLACED)
     cancel_txn = PendingTxn(cancel_txn.compare, (*cancel_txn.ops, *leave_group_ops))

@@ -9,6 +9,11 @@ see `operations.collisions`.
 A durable function keeps the key until it ends. Its first record detaches the entry from the lease,
 and stores the key in the job as `_declared_key`. Below format level 9, it only borrows the key.
 
+A job lets newer jobs go first for PATIENCE_MS, in which a chain of spawns usually ends. Then it
+borrows the key from a newer holder that is waiting. That holder gets the header LENT_KEY, and waits
+in turn. So every lasting wait is for an older job, as with order keys, and no cycle lasts. If
+the holder is running, the job leaves a request, for which the steward delays the next spawn.
+
 A job does not wait for a holder with its own order key, because that holder waits for it. It runs
 without the unique key then, and the order key keeps the two apart.
 
@@ -32,6 +37,7 @@ from coord.workers.jobs.calls.options import Unique
 from coord.workers.jobs.calls.order import line_limit_in, order_limit, width_of
 from coord.workers.jobs.fields.headers import (
     DECLARED_KEY,
+    LENT_KEY,
     NO_KEY,
     SCHEDULE_KEY,
     SCHEDULE_NO_KEY,
@@ -39,13 +45,17 @@ from coord.workers.jobs.fields.headers import (
     stage_key_in,
 )
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
-from coord.workers.jobs.job import Job, JobId, own_args
+from coord.workers.jobs.job import Job, JobId, encode_job, own_args
 from coord.workers.jobs.lifecycle.durable import KEPT_KEY
+from coord.workers.jobs.lifecycle.transitions import EMPTY_TXN, PendingTxn
+from coord.workers.jobs.operations.cancellation import WAITING
+from coord.workers.jobs.operations.collisions import with_lent_key
 from coord.workers.jobs.queries.business_keys import key_holder
 from coord.workers.jobs.queries.lookup import find
+from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import inherit_run
-from coord.workers.jobs.states import ENDED
+from coord.workers.jobs.states import ENDED, State
 from coord.workers.worker.held_job import Defer, HeldJob
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker.session_context import SessionContext
@@ -55,10 +65,14 @@ lazy from coord.workers.functions.task_arguments import name_stored
 
 RECHECK_MS_MIN = 100
 RECHECK_MS_MAX = 10_000
+PATIENCE_MS = 3_600_000
+REQUEST_TTL_MS = 3 * RECHECK_MS_MAX
 
 
 def may_need_key(context: SessionContext, job: Job) -> bool:
-    """Tell whether a job comes from a schedule or a stage, and has a unique key to take."""
+    """Tell whether a job has lent its unique key, or has yet to take the one that it declares."""
+    if LENT_KEY in job.headers:
+        return True
     if SCHEDULE_RULE not in job.headers:
         return job.is_staged and not job.unique and _stage_key(job) not in ("", NO_KEY)
     if recorded_key := job.headers.get(SCHEDULE_KEY):
@@ -72,6 +86,10 @@ def may_need_key(context: SessionContext, job: Job) -> bool:
 async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | None:
     """Take the key for a job that `may_need_key`; return how long it waits if the key is taken."""
     job = held.job
+    on_outage = warn("cluster unavailable", worker=context.settings.name)
+    if LENT_KEY in job.headers:
+        is_borrowed = await until_answered(partial(_has_borrower, context, held), on_outage)
+        return Defer(_choose_recheck_time(context, job)) if is_borrowed else None
     unique = job._declared_key or job.headers.get(SCHEDULE_KEY) or _compute_key(context, held)
     if not unique:
         return None
@@ -79,21 +97,24 @@ async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | N
         has_line = line_limit_in(held.job.limits)
         return None if has_line else Defer(context.timer.now_unix_ms(), (unique,))
     prefix = context.places.unique(unique)
-    on_outage = warn("cluster unavailable", worker=context.settings.name)
     with if_permitted():
-        if not await until_answered(partial(_try_take, context, prefix, held.id), on_outage):
+        if not await until_answered(partial(_try_take, context, unique, held), on_outage):
             if await until_answered(partial(_blocks_holder, context, prefix, job), on_outage):
                 return None
-            now_unix_ms = context.timer.now_unix_ms()
-            # A tenth of its wait so far: a key that is held briefly then delays it only briefly.
-            pause_ms = (now_unix_ms - held.job.created_unix_ms) // 10
-            pause_ms = min(max(pause_ms, RECHECK_MS_MIN), RECHECK_MS_MAX)
-            return Defer(now_unix_ms + pause_ms, _choose_limits(context, held.job, unique))
+            return Defer(_choose_recheck_time(context, job), _choose_limits(context, job, unique))
         held.note_borrowed_key(unique)
         is_durable = not job._declared_key and context.pool.known.has_durable([job.name])
         if is_durable and await until_answered(partial(context.job_space.levels.is_reached, 9)):
             held.update_job(replace(held.job, _declared_key=unique))
     return None
+
+
+def _choose_recheck_time(context: SessionContext, job: Job) -> int:
+    """Return when a job checks a taken key again, in Unix ms."""
+    now_unix_ms = context.timer.now_unix_ms()
+    # A tenth of its wait so far: a key that is held briefly then delays it only briefly.
+    pause_ms = (now_unix_ms - job.created_unix_ms) // 10
+    return now_unix_ms + min(max(pause_ms, RECHECK_MS_MIN), RECHECK_MS_MAX)
 
 
 def _choose_limits(context: SessionContext, job: Job, unique: str) -> tuple[str, ...]:
@@ -104,22 +125,77 @@ def _choose_limits(context: SessionContext, job: Job, unique: str) -> tuple[str,
     return (DEBOUNCE_LIMITS + unique,)
 
 
-async def _try_take(context: SessionContext, prefix: bytes, job_id: JobId) -> bool:
-    """Add a job's entry under a unique key, unless an unfinished job has one. Safe to repeat."""
+async def _try_take(context: SessionContext, unique: str, held: HeldJob) -> bool:
+    """Add a job's entry under a unique key, unless it must wait for the holder. Safe to repeat."""
     client = context.client
-    own_key = prefix + job_id.encode()
+    prefix = context.places.unique(unique)
+    own_key = prefix + held.id.encode()
     put = [ops.put(own_key, lease=context.lease.lease)]
     if (await client.txn([ops.missing(prefix, prefix=True)], put)).succeeded:
         return True
     entries = (await client.get(prefix, prefix=True)).kvs
     if any(kv.key == own_key for kv in entries):
         return True
-    if len(entries) != 1 or not await _has_ended(context, key_holder(prefix, entries[0])):
+    if len(entries) != 1:
         return False
-    has_no_other_holder = [ops.exists(entries[0].key), ops.count(prefix, "==", 1)]
-    # A program of 0.12.0 that ends a function, as by a purge, does not free the key that it kept.
-    free_stale_key = [ops.delete(entries[0].key)] if entries[0].value == KEPT_KEY else []
-    return (await client.txn(has_no_other_holder, [*put, *free_stale_key])).succeeded
+    (entry,) = entries
+    holder = key_holder(prefix, entry)
+    txn: PendingTxn | None
+    if await _has_ended(context, holder):
+        # A program of 0.12.0 that ends a function, as by a purge, does not free the key it kept.
+        txn = PendingTxn((), (ops.delete(entry.key),)) if entry.value == KEPT_KEY else EMPTY_TXN
+    elif not (txn := await _ask_to_borrow(context, unique, held, holder)):
+        return False
+    has_no_other_holder = [ops.exists(entry.key), ops.count(prefix, "==", 1)]
+    return (await client.txn([*has_no_other_holder, *txn.compare], [*put, *txn.ops])).succeeded
+
+
+async def _ask_to_borrow(
+    context: SessionContext, unique: str, held: HeldJob, holder_id: JobId
+) -> PendingTxn | None:
+    """Return the transaction that makes a holder wait for an overdue job; None if it need not."""
+    job_space = context.job_space
+    is_overdue = context.timer.now_unix_ms() - held.job.created_unix_ms >= PATIENCE_MS
+    is_older = held.id.item[1:] < holder_id.item[1:]  # without the digit of the priority
+    if not (is_overdue and is_older and await job_space.levels.is_reached(9)):
+        return None
+    request_key = context.places.unique_request(unique)
+
+    async def leave_request() -> None:
+        lease = await job_space.leases.lease_for(REQUEST_TTL_MS)
+        await context.client.txn(success=[ops.put(request_key, lease=lease)])
+
+    with if_permitted(), suppress(Misuse):  # a job of the maximum size has no room for the header
+        holder = await find(job_space, holder_id)
+        if holder and holder.state is State.RUNNING:
+            await job_space.leases.retrying(leave_request)
+        elif holder and holder.job and _can_lend(holder, unique):
+            kv = holder.kv
+            return PendingTxn(
+                (ops.modified(kv.key, "==", kv.mod_revision),),
+                (ops.put(kv.key, encode_job(with_lent_key(holder.job))), ops.delete(request_key)),
+            )
+    return None
+
+
+def _can_lend(holder: JobStatus, unique: str) -> bool:
+    """Tell whether a job waits with a key, and is not a durable function that has started."""
+    job = holder.job
+    # The count of lost attempts belongs to the stored key, which must therefore stay as it is.
+    is_waiting = holder.state in WAITING and not holder.kv.claims
+    return is_waiting and job is not None and job.unique == unique and not job.is_durable
+
+
+async def _has_borrower(context: SessionContext, held: HeldJob) -> bool:
+    """Tell whether the job of a schedule or a stage is using a job's unique key."""
+    prefix = context.places.unique(held.job.unique)
+    with if_permitted():
+        for entry in (await context.client.get(prefix, prefix=True)).kvs:
+            is_borrowed = entry.lease or entry.value == KEPT_KEY
+            other = key_holder(prefix, entry)
+            if is_borrowed and other != held.id and not await _has_ended(context, other):
+                return True
+    return False
 
 
 async def _blocks_holder(context: SessionContext, prefix: bytes, job: Job) -> bool:
