@@ -23,7 +23,7 @@ REMAINING = {
         jobs/queries/error_groups limits/pauses pipelines/corrections pipelines/journals
         pipelines/replacement pipelines/run_steps reconcile/reconciler roles/renewal
         schedules/bulk_actions/action_plans schedules/pauses/gaps schedules/scheduler/misses
-        schedules/scheduler/replaced_runs timetable/timeline worker/claiming/losses
+        schedules/scheduler/replaced_runs timetable/ledger worker/claiming/losses
     """,
     "It declares a stored field or key, or documents a value, that comes from such a release.": """
         builds/reports flows/records flows/replay/loops jobs/fields/owners jobs/fleet/functions

@@ -95,7 +95,7 @@ async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -
     for day in days:
         day_runs = [run for run in runs if day.after_unix_ms < run.due_unix_ms <= day.until_unix_ms]
         until_unix_ms = min(day.until_unix_ms, now_unix_ms)
-        scheduled_times = series.timeline.interval_starts(
+        scheduled_times = series.ledger.interval_starts(
             day.after_unix_ms, until_unix_ms, DUE_TIMES_CHECKED
         )
         has_skips = any(day.after_unix_ms < skip.due_unix_ms <= until_unix_ms for skip in skipped)

@@ -159,9 +159,7 @@ async def _read_uncovered(
     return [
         due
         for after, until in spans
-        for due in (
-            series.timeline.interval_starts(after, until, BACKFILL_MAX) if after > 0 else ()
-        )
+        for due in (series.ledger.interval_starts(after, until, BACKFILL_MAX) if after > 0 else ())
         if series.ledger.fate_of(due)[0] is Fate.UNCOVERED
         and not (series.runs_of(due) or series.moved_to(due))
     ]

@@ -39,8 +39,8 @@ from coord.workers.timetable.intervals import (
     read_fired,
 )
 from coord.workers.timetable.ledger import Fate, Ledger, Progress
+from coord.workers.timetable.rule_versions import RuleVersion
 from coord.workers.timetable.rules import Rule
-from coord.workers.timetable.timeline import RuleVersion, Timeline
 
 FIRST_PAGE_RUNS = 8  # most runs wait for the last few
 PAGE_EDITS = 16
@@ -200,16 +200,10 @@ class RuleVersions:
             self._known[schedule] = (
                 revision,
                 [
-                    RuleVersion.of(
-                        edit.schedule.rule,
-                        edit.at_unix_ms,
-                        edit.schedule.overlap,
-                        edit.schedule.covers,
-                        is_paused=edit.schedule.paused,
-                    )
+                    RuleVersion(new.rule, edit.at_unix_ms, new.overlap, new.covers, new.paused)
                     async for page in Pages(self._client, prefix, limit=PAGE_EDITS)
                     for kv in page.kvs
-                    if (edit := decode_as(kv.value, _Edit)) and edit.schedule
+                    if (edit := decode_as(kv.value, _Edit)) and (new := edit.schedule)
                 ],
             )
         return self._known[schedule][1]
@@ -224,7 +218,6 @@ class _Index:
     """
 
     count: int
-    timeline: Timeline
     ledger: Ledger[Fired]
     decided_unix_ms: int
     periods: dict[int, Period]
@@ -233,13 +226,13 @@ class _Index:
     def of(
         cls, versions: Sequence[RuleVersion], oldest: Sequence[Fired], runs: Sequence[Fired]
     ) -> _Index:
-        timeline = Timeline(versions[-1].rule, versions, [*oldest, *runs])
         regular_times = (run.firing.due_unix_ms for run in runs if not run.firing.is_requested)
         periods = {run.firing.due_unix_ms: run.firing.covered for run in runs if run.firing.covered}
         decided_unix_ms = max(regular_times, default=0)
         trimmed_times = (run.firing.fired_unix_ms - 1 for run in oldest if run.number > 1)
-        ledger = Ledger(versions, runs, Progress(decided_unix_ms), max(trimmed_times, default=0))
-        return cls(len(runs), timeline, ledger, decided_unix_ms, periods)
+        progress = Progress(decided_unix_ms)
+        ledger = Ledger(versions, [*oldest, *runs], progress, max(trimmed_times, default=0))
+        return cls(len(runs), ledger, decided_unix_ms, periods)
 
     def state_without_run(self, due_unix_ms: int, created_unix_ms: int) -> str:
         """Return `AwaitedRun.state` for a time that has no run."""
@@ -353,7 +346,7 @@ class RunHistory:
             since_unix_ms = waiting_run.covered.start_unix_ms - coverage.reach_ms
             index = await self._load_index_since(since_unix_ms, versions, oldest)
             periods = find_overlapping_periods(
-                waiting_run.covered, index.timeline, coverage, index.periods
+                waiting_run.covered, index.ledger, coverage, index.periods
             )
             redundant_times = (
                 find_redundant_times(waiting_run.covered, waiting_run.due_unix_ms, periods)
@@ -361,11 +354,11 @@ class RunHistory:
             )
             return [due for due in periods if due not in redundant_times], index
         match_times = partial(awaited_due_times, waiting_run, is_own=is_own, same_day=same_day)
-        times_by_rules = match_times(Timeline(versions[-1].rule, versions, oldest))
+        times_by_rules = match_times(Ledger(versions, oldest))
         index = await self._load_index_since(
             min([waiting_run.previous_unix_ms, *times_by_rules]), versions, oldest
         )
-        return match_times(index.timeline), index
+        return match_times(index.ledger), index
 
     async def _load_index_since(
         self, unix_ms: int, versions: Sequence[RuleVersion], oldest: Sequence[Fired]

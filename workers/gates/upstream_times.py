@@ -15,7 +15,7 @@ from datetime import datetime, time, timedelta
 
 from coord.workers.jobs.run_info import Period, RunInfo
 from coord.workers.timetable.coverage import CoverageHistory
-from coord.workers.timetable.timeline import Timeline
+from coord.workers.timetable.ledger import Ledger
 from coord.workers.timetable.zones import find_zone, first_shown
 
 # A schedule's history holds at most this many runs.
@@ -27,7 +27,7 @@ WEEK_MS_MIN = 6 * 24 * 3_600_000
 
 def find_overlapping_periods(
     run_period: Period,
-    upstream: Timeline,
+    upstream: Ledger,
     coverage: CoverageHistory,
     recorded: Mapping[int, Period],
 ) -> dict[int, Period]:
@@ -68,7 +68,7 @@ def find_redundant_times(
 
 
 def awaited_due_times(
-    own: RunInfo, other: Timeline, *, is_own: bool, same_day: bool = True
+    own: RunInfo, other: Ledger, *, is_own: bool, same_day: bool = True
 ) -> list[int]:
     """Return the scheduled times of `other` that the run `own` waits for.
 
@@ -100,7 +100,7 @@ def awaited_due_times(
     return [] if (latest_time := other.last_until(end)) is None else [latest_time]
 
 
-def _find_same_day_time(run: RunInfo, upstream: Timeline) -> int | None:
+def _find_same_day_time(run: RunInfo, upstream: Ledger) -> int | None:
     """Return the upstream time on a run's day, if it is the only one and spans a day."""
     zone = find_zone(run.zone)
     day_start, next_day_start = (

@@ -37,13 +37,13 @@ from coord.workers.timetable.intervals import Cause as Cause
 from coord.workers.timetable.intervals import Interval, Row
 from coord.workers.timetable.intervals import StartedId as StartedId
 from coord.workers.timetable.relative_time import relative_text
+from coord.workers.timetable.rule_versions import needs_every_run
 from coord.workers.timetable.rules import Cron as Cron
 from coord.workers.timetable.rules import Every as Every
 from coord.workers.timetable.rules import Once as Once
 from coord.workers.timetable.rules import Recurring as Recurring
 from coord.workers.timetable.rules import Rule as Rule
 from coord.workers.timetable.rules import ScheduleRule as ScheduleRule
-from coord.workers.timetable.timeline import needs_every_run
 
 CATCH_UP_MS = 3_600_000
 BACKFILL_MAX = 10_000  # scheduled times per request

@@ -8,9 +8,9 @@ times             its scheduled times, also as ISO 8601 text
 zones             time zones, their offsets and their clock changes
 recurrence        the local times of rules such as "every two weeks"
 days              the days of a time zone, and the scheduled times in them
-timeline          the scheduled times of a schedule whose rule was edited
+rule_versions     the rules that an edited schedule has had
 coverage          the period whose data a run processes
 relative_time     times that count from the scheduled time of a run
 intervals         the stored record of one interval, and how it is read
-ledger            what became of each scheduled time
+ledger            the times that a schedule has had, and what became of each
 """

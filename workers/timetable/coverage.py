@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from coord.errors import Misuse
 from coord.workers.jobs.run_info import Period, local_time
+from coord.workers.timetable.rule_versions import RuleVersion
 from coord.workers.timetable.rules import Rule
-from coord.workers.timetable.timeline import RuleVersion
 from coord.workers.timetable.times import is_due
 from coord.workers.timetable.zones import find_zone, first_shown
 

@@ -1,6 +1,7 @@
-"""What became of each scheduled time. Every view asks `Ledger.fate_of`, and infers nothing itself.
+"""The times that a schedule has had, and what became of each.
 
-The transaction that decides a time also records its fate, in one of three ways:
+Every view asks `Ledger.interval_starts` and `Ledger.fate_of`, and infers nothing itself. The
+transaction that decides a time also records its fate, in one of three ways:
 
 - It starts a run, whose `Interval` names all the times that the run is for.
 - It stores an edit, whose pause or skip stops the time.
@@ -12,10 +13,11 @@ dropped are `UNRECORDED`.
 """
 
 from bisect import bisect_left
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from enum import StrEnum, auto
-from itertools import pairwise
-from typing import NamedTuple
+from functools import cached_property
+from itertools import batched, islice
+from typing import Any, NamedTuple
 
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import read_keys
@@ -23,8 +25,14 @@ from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import RunOutcome
 from coord.workers.timetable.intervals import Fired, RecordedRun, Row, last_runs
-from coord.workers.timetable.timeline import RuleVersion
-from coord.workers.timetable.times import late_skips
+from coord.workers.timetable.rule_versions import (
+    RuleSpan,
+    RuleVersion,
+    find_rule_spans,
+    with_late_skips,
+)
+from coord.workers.timetable.rules import Rule
+from coord.workers.timetable.times import dues, interval_start, is_in_pause, previous_due
 
 ROWS_MAX = 32  # between two runs; older ones are deleted
 
@@ -57,45 +65,77 @@ class Progress(NamedTuple):
         rows: those that no run has taken over yet.
     """
 
-    settled_unix_ms: int
+    settled_unix_ms: int = 0
     waiting: Sequence[tuple[int, int]] = ()
     rows: Sequence[Row] = ()
 
 
-class Ledger[R: RecordedRun]:
-    """The fates of one schedule's times, at one moment.
+_NO_PROGRESS = Progress()
+
+
+class Ledger[R: RecordedRun = Fired]:
+    """The times of one schedule and their fates, at one moment.
 
     Attributes:
         last_runs: the latest run of each time that has its own.
+        late_runs: those of `last_runs` that have merged several days.
+        uncovering: the numbers of the late runs that have processed only their own day. It is
+            empty until `read_uncovering` is called.
         complete_unix_ms: the runs of the times up to this one may have left the history.
     """
 
     def __init__(
         self,
         versions: Sequence[RuleVersion],
-        runs: Sequence[R],
-        progress: Progress,
-        complete_unix_ms: int,
-        uncovering: Collection[int] = (),
+        runs: Sequence[R] = (),
+        progress: Progress = _NO_PROGRESS,
+        complete_unix_ms: int = 0,
     ) -> None:
         """Take the versions and the runs oldest first; the last version is the current one.
 
-        `runs` must have all runs that started after the earliest time that will be asked for.
-        `uncovering` has the numbers of the runs that `read_uncovering` has selected.
+        `runs` must have all runs that started after the earliest time that will be asked for. To
+        list times, it must also begin with the oldest run in the history.
         """
         self.last_runs = last_runs(runs)
         self.complete_unix_ms = complete_unix_ms
-        self._versions = versions
+        self.uncovering: set[int] = set()
+        self._versions = with_late_skips(versions)
         self._edit_times = [version.at_unix_ms for version in versions]
+        self._runs = runs
         self._progress = progress
-        self._uncovering = uncovering
         self._merged_runs = [
             run for run in self.last_runs.values() if run.firing.merged_from_unix_ms
         ]
         self._rows = [*(*run.firing._rows for run in runs), *progress.rows]
-        self._late_skips = [
-            *late_skips(old.rule, new.rule, new.at_unix_ms) for old, new in pairwise(versions)
+        self.late_runs = [
+            run
+            for run in self._merged_runs
+            if run.firing._notes_reads or run.firing.merges_days(versions[-1].rule.zone)
         ]
+
+    def interval_starts(self, after_unix_ms: int, until_unix_ms: int, limit: int) -> dict[int, int]:
+        """Map up to `limit` scheduled times in a period to the starts of their intervals.
+
+        These are the times of each rule while it applied, except skipped ones, and the times of all
+        runs. The period excludes `after_unix_ms` and includes `until_unix_ms`. The result is in
+        time order.
+        """
+        rule_intervals = self._iter_rule_intervals(after_unix_ms, until_unix_ms)
+        uncovered_intervals = (
+            interval for interval in rule_intervals if not self._is_covered_pause(interval[0])
+        )
+        starts = dict(islice(uncovered_intervals, limit)) | self._recorded_starts
+        times_in_period = sorted(due for due in starts if after_unix_ms < due <= until_unix_ms)
+        return {due: starts[due] for due in times_in_period[:limit]}
+
+    def last_until(self, until_unix_ms: int) -> int | None:
+        """Return the last scheduled time at or before a time; None if there is none."""
+        recorded_times = (due for due in self._recorded_starts if due <= until_unix_ms)
+        return max([*recorded_times, *self._iter_last_times(until_unix_ms)], default=None)
+
+    def is_edited_between(self, after_unix_ms: int, until_unix_ms: int) -> bool:
+        """Tell whether the schedule's rule was replaced between two times."""
+        return any(after_unix_ms <= span.until_unix_ms <= until_unix_ms for span in self._spans)
 
     def fate_of(self, due_unix_ms: int) -> tuple[Fate, R | None]:
         """Return the fate of a scheduled time, and the run that was started for it, if any."""
@@ -103,25 +143,62 @@ class Ledger[R: RecordedRun]:
             return Fate.STARTED, run
         edit_count = bisect_left(self._edit_times, due_unix_ms)
         version = self._versions[max(edit_count - 1, 0)]
-        if version.rule.calendar or self._late_skips:
-            gaps = version.rule.calendar.gaps if version.rule.calendar else ()
-            for gap in (*gaps, *self._late_skips):
-                if gap.stops(due_unix_ms):
-                    return Fate.SKIPPED if gap.kind == "skip" else Fate.PAUSED, None
+        for gap in version.rule.calendar.gaps if version.rule.calendar else ():
+            if gap.stops(due_unix_ms):
+                return Fate.SKIPPED if gap.kind == "skip" else Fate.PAUSED, None
         if self._merged_runs and (run := self._find_merged_run(due_unix_ms)):
-            return Fate.UNCOVERED if run.number in self._uncovering else Fate.MERGED, run
+            return Fate.UNCOVERED if run.number in self.uncovering else Fate.MERGED, run
         if not edit_count:
             return Fate.EARLY, None
         if due_unix_ms > self._progress.settled_unix_ms:
             current = self._versions[-1]
             if not current.is_paused:
                 return Fate.PLANNED, None
-            return Fate.POSTPONED if current.runs_paused_times else Fate.PAUSED, None
+            return Fate.POSTPONED if current.overlap == "queue_all" else Fate.PAUSED, None
         return self._fate_without_run(due_unix_ms, version), None
 
     def is_forgotten(self, due_unix_ms: int) -> bool:
         """Tell whether a time may have had a run that has left the history."""
         return due_unix_ms <= self.complete_unix_ms
+
+    @cached_property
+    def _spans(self) -> list[RuleSpan]:
+        return find_rule_spans(self._versions, self._runs)
+
+    @cached_property
+    def _recorded_starts(self) -> dict[int, int]:
+        return {
+            run.firing.due_unix_ms: run.firing.previous_unix_ms
+            for run in self._runs
+            if run.firing.previous_unix_ms is not None
+        }
+
+    def _iter_last_times(self, until_unix_ms: int) -> Iterator[int]:
+        """Yield each rule's last time at or before a time, if the rule applied then."""
+        for span in self._spans:
+            due = previous_due(span.rule, min(until_unix_ms, span.until_unix_ms) + 1)
+            if due is not None and due > span.after_unix_ms:
+                yield due
+
+    def _iter_rule_intervals(
+        self, after_unix_ms: int, until_unix_ms: int
+    ) -> Iterator[tuple[int, int]]:
+        """Yield each scheduled time in a period and its interval start, by the rule in effect."""
+        previous = max(self._iter_last_times(after_unix_ms), default=None)
+        for rule, span_after, span_until in self._spans:
+            for due in dues(rule, max(after_unix_ms, span_after), min(until_unix_ms, span_until)):
+                yield due, interval_start(rule, due) if previous is None else previous
+                previous = due
+
+    def _is_covered_pause(self, due_unix_ms: int) -> bool:
+        """Tell whether a paused time lies within a later run's interval, as 0.6.0 stored it."""
+        return any(is_in_pause(rule, due_unix_ms) for rule in self._calendar_rules) and any(
+            start < due_unix_ms < due for due, start in self._recorded_starts.items()
+        )
+
+    @cached_property
+    def _calendar_rules(self) -> set[Rule]:
+        return {version.rule for version in self._versions if version.rule.calendar}
 
     def _find_merged_run(self, due_unix_ms: int) -> R | None:
         runs = self._merged_runs
@@ -159,27 +236,27 @@ def complete_since(runs: Sequence[Fired]) -> int:
 
 
 async def read_uncovering(
-    client: KeyStore, places: Places, runs: Iterable[tuple[str, RecordedRun]]
-) -> set[tuple[str, int]]:
-    """Select the late runs that succeeded without reading their interval, by schedule and number.
+    client: KeyStore, places: Places, ledgers: Iterable[tuple[str, Ledger[Any]]]
+) -> None:
+    """Update `uncovering` in the ledgers of some schedules, each given with its name.
 
-    A run that an older steward started counts only if it is known to have read its day.
+    It gets the late runs that succeeded without reading their interval. A run that an older steward
+    started counts only if it is known to have read its day.
     """
-    merged_runs = [(name, run) for name, run in runs if run.firing.merged_from_unix_ms]
+    late_runs = [(name, ledger, run) for name, ledger in ledgers for run in ledger.late_runs]
     keys = [
         *(
             places.run_outcome(name, run.number),
             places.run_read(name, run.firing.due_unix_ms, "interval"),
             places.run_read(name, run.firing.due_unix_ms, "day"),
         )
-        for name, run in merged_runs
+        for name, _, run in late_runs
     ]
-    kvs = await read_keys(client, keys) if keys else []
-    uncovering = set()
-    for index, (name, run) in enumerate(merged_runs):
-        outcome_kv, has_read_interval, has_read_day = kvs[3 * index : 3 * index + 3]
+    kvs = batched(await read_keys(client, keys) if keys else [], 3, strict=True)
+    for (_, ledger, run), (outcome_kv, interval_kv, day_kv) in zip(late_runs, kvs, strict=True):
         outcome = decode_as(outcome_kv.value, RunOutcome) if outcome_kv else None
-        is_known = has_read_day or run.firing._notes_reads
-        if outcome and outcome.state == "done" and is_known and not has_read_interval:
-            uncovering.add((name, run.number))
-    return uncovering
+        is_known = day_kv or run.firing._notes_reads
+        if outcome and outcome.state == "done" and is_known and not interval_kv:
+            ledger.uncovering.add(run.number)
+        else:
+            ledger.uncovering.discard(run.number)

@@ -36,8 +36,9 @@ from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo
 from coord.workers.pipelines.run import LEFT_BEHIND, STALE
 from coord.workers.timetable.calendar import Calendar, Gap
 from coord.workers.timetable.intervals import Cause, Fired, Interval
+from coord.workers.timetable.ledger import Ledger
+from coord.workers.timetable.rule_versions import RuleVersion
 from coord.workers.timetable.rules import Cron, Every
-from coord.workers.timetable.timeline import Timeline
 from coord.workers.timetable.times import parse_time
 
 app = App()
@@ -518,7 +519,7 @@ def test_the_first_of_two_holes_does_not_starve_the_second_of_its_uploads(kit: K
 def test_a_pause_that_the_next_run_has_covered_has_no_holes() -> None:
     rule = Every(interval_ms=10, calendar=Calendar(gaps=(Gap("pause", 11, 35),)))
     covering = Fired(1, "", Interval(40, Cause.DUE, 40, 10))
-    assert Timeline(rule, (), [covering]).interval_starts(10, 50, 9) == {40: 10, 50: 40}
+    assert Ledger([RuleVersion(rule)], [covering]).interval_starts(10, 50, 9) == {40: 10, 50: 40}
 
 
 def test_a_late_signal_outdates_its_day(kit: Kit) -> None:
@@ -591,7 +592,7 @@ def test_a_skipped_day_lets_no_later_one_overtake_a_failed_one(kit: Kit) -> None
 
 def test_monday_waits_for_its_own_load_like_the_other_working_days() -> None:
     monday = RunInfo(parse_time("2026-01-05T02:00"), parse_time("2026-01-02T02:00"))
-    dues = awaited_due_times(monday, Timeline(Cron("0 3 * * *"), (), ()), is_own=False)
+    dues = awaited_due_times(monday, Ledger([RuleVersion(Cron("0 3 * * *"))]), is_own=False)
     assert dues[-1] == parse_time("2026-01-05T03:00")
 
 

@@ -10,10 +10,11 @@ import pytest
 
 from coord import Misuse, Refused
 from coord.workers import App, Context, Kit, Snooze
+from coord.workers.doctor.missed_runs import read_lost_due_times
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import RunInfo, unwatched
 from coord.workers.schedules.fate_names import FATE_NAMES
-from coord.workers.schedules.schedule import ScheduleState
+from coord.workers.schedules.schedule import CATCH_UP_MS, ScheduleState
 from coord.workers.schedules.scheduler import starting
 from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.ledger import ROWS_MAX, Fate, with_row
@@ -93,6 +94,25 @@ def act(kit, history, chance):
         kit.advance(hours=chance.choice((7, 26)))
 
 
+def read_lost_times(kit):
+    """Return the count and the latest of the times that the doctor reports, if there are any."""
+    losses = read_lost_due_times(kit._world.store.job_space, [kit.schedules.get("s")])
+    return [(lost.count, lost.due_unix_ms) for lost in kit._wait_for(losses)]
+
+
+def check_doctor(kit, history, fates):
+    """It reports the missed times, except those that could still have started before a pause."""
+    edits = [version.edit for version in kit.schedules.history("s")]
+    pauses = [edit.at_unix_ms for edit in edits if edit.what == "pause"]
+    reported = {Fate.MISSED, Fate.UNCOVERED} if history.reads == "day" else {Fate.MISSED}
+    lost = [
+        due
+        for due, fate in fates.items()
+        if fate in reported and not any(0 <= pause - due <= CATCH_UP_MS for pause in pauses)
+    ]
+    assert read_lost_times(kit) == ([(len(lost), max(lost))] if lost else [])
+
+
 def check_views(kit, history, *, has_older_steward):
     lines = {
         line.due_unix_ms: line
@@ -115,6 +135,8 @@ def check_views(kit, history, *, has_older_steward):
     assert not {*holes} & history.starts.keys()
     if history.reads == "day" and Fate.UNCOVERED in fates.values():
         assert any("did not take place" in finding.text for finding in doctor(kit, "schedule"))
+    if not has_older_steward:
+        check_doctor(kit, history, fates)
     with suppress(Refused):  # an edit has given an occurrence another time
         planned = kit.schedules.plan_backfill("s", START, missing=True, warn=len)
         assert {round(time.timestamp() * 1000) for time in planned} <= {*holes}
@@ -176,6 +198,16 @@ def test_an_outage_and_a_long_overlap_are_one_row_each():
         kit.run()
         rows = kit.schedules.get("s").state._rows
     assert [fate for _, _, fate in rows] == ["overlapped", "missed", "overlapped"]
+
+
+def test_the_doctor_reports_an_outage_whose_row_has_left_the_history():
+    history = History()
+    with Kit(history.app, start=START) as kit:
+        history.app.schedule("s", "0 * * * *", history.load, overlap="skip", keep_runs=10)
+        kit.advance(hours=3, workers=False)
+        kit.advance(hours=12)
+        assert read_lines(kit)[0].outcome == "unknown"
+        assert [count for count, _ in read_lost_times(kit)] == [2]
 
 
 def test_the_rows_between_two_runs_are_bounded():

@@ -16,7 +16,8 @@ from coord.workers.jobs.run_info import Period, RunInfo
 from coord.workers.pipelines.gating.missing_sources import read_missing
 from coord.workers.pipelines.spec import Stage
 from coord.workers.timetable.coverage import CoverageHistory
-from coord.workers.timetable.timeline import RuleVersion, Timeline
+from coord.workers.timetable.ledger import Ledger
+from coord.workers.timetable.rule_versions import RuleVersion
 
 GAPS_NAMED = 5
 
@@ -86,7 +87,7 @@ def _find_uncovered(
         rule = replace(rule, calendar=replace(rule.calendar, gaps=()))
     coverage = CoverageHistory([upstream._replace(rule=rule)])
     expected_periods = find_overlapping_periods(
-        run_period, Timeline(rule, (), ()), coverage, {}
+        run_period, Ledger([RuleVersion(rule)]), coverage, {}
     ).values()
     return _merge(period for period in expected_periods if not any(map(period.overlaps, covered)))
 

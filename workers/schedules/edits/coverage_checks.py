@@ -27,7 +27,8 @@ from coord.workers.pipelines.dependents import upstream_schedules
 from coord.workers.schedules.pauses.gaps import with_gaps, without_stops
 from coord.workers.schedules.schedule import Rule, Schedule
 from coord.workers.timetable.coverage import CoverageHistory, parse_covers
-from coord.workers.timetable.timeline import RuleVersion, Timeline
+from coord.workers.timetable.ledger import Ledger
+from coord.workers.timetable.rule_versions import RuleVersion
 from coord.workers.timetable.times import dues, iso, previous_due
 from coord.workers.timetable.zones import find_zone, first_set, offset_at
 
@@ -137,12 +138,10 @@ def _find_problem(schedule: Schedule, upstream: Schedule, now_unix_ms: int) -> s
     if not schedule.covers:
         return ""
     rule = with_gaps(upstream.rule, ())
-    coverage = CoverageHistory(
-        [RuleVersion(rule, 0, needs_every_run=False, covers=upstream.covers)]
-    )
+    coverage = CoverageHistory([RuleVersion(rule, covers=upstream.covers)])
     periods = _upcoming_periods(with_gaps(schedule.rule, ()), schedule.covers, now_unix_ms)
     for due, next_due in islice(pairwise(periods), _RUNS_MATCHED):
-        inputs = find_overlapping_periods(periods[due], Timeline(rule, (), ()), coverage, {})
+        inputs = find_overlapping_periods(periods[due], Ledger([RuleVersion(rule)]), coverage, {})
         last_input = max(inputs.keys() - find_redundant_times(periods[due], due, inputs), default=0)
         if last_input > next_due:
             zone = schedule.rule.zone

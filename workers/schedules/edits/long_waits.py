@@ -12,7 +12,8 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.schedules.schedule import Rule, Schedule
-from coord.workers.timetable.timeline import Timeline
+from coord.workers.timetable.ledger import Ledger
+from coord.workers.timetable.rule_versions import RuleVersion
 from coord.workers.timetable.times import interval_start, next_due
 
 
@@ -37,7 +38,7 @@ async def find_long_wait_warnings(
         for name in names:
             upstream = await read_schedule_as(client, places, name, _Awaited)
             due_times = (
-                awaited_due_times(next_run, Timeline(upstream.rule, (), ()), is_own=False)
+                awaited_due_times(next_run, Ledger([RuleVersion(upstream.rule)]), is_own=False)
                 if upstream
                 else []
             )

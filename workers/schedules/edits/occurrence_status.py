@@ -16,7 +16,6 @@ from coord.workers.schedules.occurrences.identities import EDITS_READ
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.schedule import Schedule, ScheduleState
 from coord.workers.schedules.scheduler.intervals import FAILED
-from coord.workers.schedules.scheduler.pending_intervals import pending_backfill_intervals
 from coord.workers.schedules.scheduler.rerun_decision import (
     Facts,
     Rerun,
@@ -85,9 +84,10 @@ async def read_series(
         edits = [version.edit for version in await read_history(client, places, name)]
     else:
         edits = await read_last_edits(client, places, name, EDITS_READ)
-    late_runs = ((name, run) for run in fired_runs if run.firing.merges_days(schedule.rule.zone))
-    uncovering = {number for _, number in await read_uncovering(client, places.space, late_runs)}
-    return Series(schedule, state, edits, fired_runs, job_space.timer.now_unix_ms(), uncovering)
+    series = Series(schedule, state, edits, fired_runs, job_space.timer.now_unix_ms())
+    if any(run.firing.merged_from_unix_ms for run in fired_runs):
+        await read_uncovering(client, places.space, [(name, series.ledger)])
+    return series
 
 
 async def read_status(job_space: JobSpace, series: Series, due_unix_ms: int) -> Status:
@@ -114,11 +114,7 @@ async def read_status(job_space: JobSpace, series: Series, due_unix_ms: int) -> 
 
 def is_in_backfill(snapshot: ScheduleSnapshot, due_unix_ms: int) -> bool:
     """Tell whether a backfill, even a paused one, has yet to start a run for a time."""
-    pending = (
-        pending_backfill_intervals(snapshot.backfill, snapshot.schedule.rule)
-        if snapshot.backfill
-        else ()
-    )
     return any(
-        due_unix_ms in (interval.due_unix_ms, interval.stands_for_unix_ms) for interval in pending
+        due_unix_ms in (interval.due_unix_ms, interval.stands_for_unix_ms)
+        for interval in snapshot.backfill_intervals
     )

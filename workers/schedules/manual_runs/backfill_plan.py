@@ -185,7 +185,7 @@ def _backfill_times(series: Series, request: BackfillRequest) -> tuple[dict[int,
     """Return the times that applied in a period, with their interval starts, and warnings."""
     after = request.after_unix_ms
     until = request.until_unix_ms
-    times = series.timeline.interval_starts(after, until, BACKFILL_MAX + 1)
+    times = series.ledger.interval_starts(after, until, BACKFILL_MAX + 1)
     _check_count(times)
     rule = unpaused(series.schedule.rule)
     if request.rerun.selects:

@@ -21,7 +21,7 @@ from coord.workers.pipelines.repair import format_decision
 from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.edits.occurrence_status import read_series
 from coord.workers.schedules.manual_runs.lookup import intervals, known_schedule
-from coord.workers.schedules.manual_runs.run_arguments import Day, span
+from coord.workers.schedules.manual_runs.run_arguments import Day, not_due_error, span
 from coord.workers.schedules.manual_runs.skipped_intervals import find_skipped_intervals
 from coord.workers.schedules.schedule import encode
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
@@ -38,7 +38,7 @@ from coord.workers.timetable.intervals import (
     last_runs,
     read_fired,
 )
-from coord.workers.timetable.times import dues, iso, next_due, unpaused
+from coord.workers.timetable.times import dues, iso, unpaused
 
 MARKED_AT_ONCE = 128  # holes per transaction; each takes seven operations
 
@@ -110,9 +110,7 @@ async def check_signal(
     first, last = span(due, rule.zone)
     is_due = any(islice(dues(rule, max(first - 1, 0), last), 1))
     if not is_due and (first > now_unix_ms or not await intervals(context, snapshot, due, due)):
-        following = next_due(rule, max(last, 0))
-        hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
-        raise Misuse(f"schedule {name!r} is not due at {due}{hint}")
+        raise not_due_error(schedule, due)
     is_approval = schedule.pipeline and signal_name in schedule.pipeline.approvals
     return await find_run_to_review(context, name, due) if is_approval else ""
 

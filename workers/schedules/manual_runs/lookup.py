@@ -63,7 +63,7 @@ async def intervals(
         before_stored_runs = [fired.firing.due_unix_ms - 1 for fired in series.fired_runs]
         created_unix_ms = series.edits[0].at_unix_ms if series.edits else now
         after = min([series.ledger.complete_unix_ms or created_unix_ms, *before_stored_runs])
-    starts = series.timeline.interval_starts(after, until, BACKFILL_MAX + 1)
+    starts = series.ledger.interval_starts(after, until, BACKFILL_MAX + 1)
     if len(starts) > BACKFILL_MAX:
         raise Misuse(f"more than {BACKFILL_MAX} intervals; choose a shorter period")
     return await read_intervals(context.job_space, snapshot, series.ledger, starts)

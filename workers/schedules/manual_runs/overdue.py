@@ -12,10 +12,11 @@ from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import CatchUp, Cause, ScheduleState
-from coord.workers.schedules.scheduler.ledger_rows import with_step_rows
 from coord.workers.schedules.scheduler.pending_intervals import interval_of
 from coord.workers.schedules.scheduler.plan import Plan
-from coord.workers.schedules.scheduler.starting import build_deadline_ops, build_miss_ops
+from coord.workers.schedules.scheduler.starting import (
+    record_decisions,
+)
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.times import count_due_times, iso, next_due, previous_due
 
@@ -75,16 +76,14 @@ def take_over(places: SchedulePlaces, series: Series, due_unix_ms: int) -> Takeo
     )
     interval = interval_of(old_state, rule, due_unix_ms, Cause.DUE)
     step = Plan(state, (interval,), missed_unix_ms=due_unix_ms - 1 if missed_count else 0)
+    state, decision_ops = record_decisions(places, schedule, old_state, step)
     later = next_due(rule, due_unix_ms)
     warnings = []
     if later is not None and later <= series.now_unix_ms:
         warnings.append(f"later runs are overdue too, from {iso(later, rule.zone)} on")
     return Takeover(
         interval=replace(interval, cause=Cause.RUN),  # so that its expiry counts from now
-        state=with_step_rows(old_state, state, step.missed_unix_ms),
-        ops=(
-            *build_deadline_ops(places, schedule, old_state, state),
-            *build_miss_ops(places, schedule, old_state, step),
-        ),
+        state=state,
+        ops=tuple(decision_ops),
         warnings=tuple(warnings),
     )

@@ -17,7 +17,10 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.timetable.intervals import read_fired
 from coord.workers.timetable.times import (
+    iso,
+    next_due,
     parse_time,
+    unpaused,
 )
 
 type Day = date | datetime | str
@@ -33,6 +36,14 @@ def span(day: Day, zone: str) -> tuple[int, int]:
     except ValueError:
         return first, first
     return first, parse_time(next_day.isoformat(), zone) - 1
+
+
+def not_due_error(schedule: Schedule, day: Day) -> Misuse:
+    """Return the error for a day or time at which a schedule is not due."""
+    rule = unpaused(schedule.rule)
+    following = next_due(rule, max(span(day, rule.zone)[1], 0))
+    hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
+    return Misuse(f"schedule {schedule.name!r} is not due at {day}{hint}")
 
 
 def unix_times(times: Iterable[datetime]) -> set[int]:

@@ -47,6 +47,7 @@ from coord.workers.schedules.manual_runs.lookup import (
 from coord.workers.schedules.manual_runs.overdue import find_overdue, is_overdue, take_over
 from coord.workers.schedules.manual_runs.run_arguments import (
     Day,
+    not_due_error,
     span,
     validate_params,
 )
@@ -90,7 +91,6 @@ from coord.workers.timetable.times import (
     dues,
     interval_start,
     iso,
-    next_due,
     unpaused,
 )
 
@@ -264,7 +264,7 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
         status = await read_status(job_space, series, due)
         status.check_open(again=options.again)
         guards = status.guards
-        starts = series.timeline.interval_starts(due - 1, due, 1)
+        starts = series.ledger.interval_starts(due - 1, due, 1)
         start = starts.get(due) or interval_start(schedule.rule, due)
         last_record = await _read_interval(context, snapshot, series, start, due)
         # "owed" means that the steward has yet to start the run. A skipped time stays "owed".
@@ -322,7 +322,7 @@ def _bind_to_occurrence(options: RunOptions, series: Series) -> RunOptions:
     if options.due is not None and not options.stage:
         first, last = span(options.due, series.schedule.rule.zone)
         skipped = find_skipped_intervals(series, first - 1, min(last, series.now_unix_ms))
-        if len(skipped) == 1 and not series.timeline.interval_starts(first - 1, last, 1):
+        if len(skipped) == 1 and not series.ledger.interval_starts(first - 1, last, 1):
             return evolve(options, due=None, occurrence_unix_ms=skipped[0].due_unix_ms)
     if options.repair and options.due is not None:
         due_unix_ms, _ = span(options.due, series.schedule.rule.zone)
@@ -533,16 +533,14 @@ async def _find_only_interval(
     subject = f"schedule {schedule.name!r}"
     first, last = span(day, rule.zone)
     after = max(first - 1, 0)
-    starts = series.timeline.interval_starts(after, last, 2)
+    starts = series.ledger.interval_starts(after, last, 2)
     # A day may have been added to the rule afterwards, in order to run it.
     times = list(starts or islice(dues(rule, after, last), 2))
-    if not times:  # the timeline leaves out a rule that was replaced before its first run
+    if not times:  # the ledger lists no times of a rule that was replaced before its first run
         starts = await _read_missed_starts(context, schedule.name, after, last)
         times = list(starts)
     if not times:
-        following = next_due(rule, max(last, 0))
-        hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
-        raise Misuse(f"{subject} is not due at {day}{hint}")
+        raise not_due_error(schedule, day)
     example = iso(times[0], rule.zone)
     if len(times) > 1:
         raise Misuse(

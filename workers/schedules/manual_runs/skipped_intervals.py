@@ -33,5 +33,5 @@ def find_skipped_intervals(
         IntervalRecord(start, due, schedule.rule.zone, "missing", {}, error=_SKIPPED)
         for due, start in sorted(starts.items())
         if series.ledger.fate_of(due)[0] is Fate.SKIPPED
-        and not (series.runs_of(due) or series.timeline.interval_starts(due - 1, due, 1))
+        and not (series.runs_of(due) or series.ledger.interval_starts(due - 1, due, 1))
     ]

@@ -1,7 +1,7 @@
 """The occurrences of one schedule at one moment, from its rule, its edits and its runs."""
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 
 from msgspec.structs import replace
@@ -15,7 +15,7 @@ from coord.workers.schedules.scheduler.plan import is_settled_ahead
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.intervals import Fired
 from coord.workers.timetable.ledger import Fate, Ledger, complete_since
-from coord.workers.timetable.timeline import RuleVersion, Timeline
+from coord.workers.timetable.rule_versions import RuleVersion
 from coord.workers.timetable.times import dues, is_due, previous_due
 
 
@@ -37,9 +37,7 @@ class Series:
         edits: Sequence[Edit],
         fired_runs: Sequence[Fired],
         now_unix_ms: int,
-        uncovering: Collection[int] = (),
     ) -> None:
-        self._uncovering = uncovering
         self.schedule = schedule
         self.state = state
         self.edits = edits
@@ -62,26 +60,14 @@ class Series:
 
     @cached_property
     def ledger(self) -> Ledger[Fired]:
-        """What became of its scheduled times."""
-        versions = self._versions
-        # A schedule that was written directly as a key has no edit.
-        current = _version_of(self.schedule, versions[-1].at_unix_ms if versions else 0)
-        return Ledger(
-            [*versions, current],
-            self.fired_runs,
-            progress_of(self.state),
-            complete_since(self.fired_runs),
-            self._uncovering,
-        )
-
-    @cached_property
-    def timeline(self) -> Timeline:
-        """The scheduled times that it has had. This needs all its edits and runs."""
-        return Timeline(self.schedule.rule, self._versions, self.fired_runs)
-
-    @cached_property
-    def _versions(self) -> list[RuleVersion]:
-        return [_version_of(edit.schedule, edit.at_unix_ms) for edit in self.edits if edit.schedule]
+        """Its scheduled times and their fates. Listing the times needs all its edits and runs."""
+        versions = [
+            _version_of(edit.schedule, edit.at_unix_ms) for edit in self.edits if edit.schedule
+        ]
+        # A schedule that was written directly as a key differs from its last edit, or has none.
+        versions[-1:] = [_version_of(self.schedule, versions[-1].at_unix_ms if versions else 0)]
+        runs = self.fired_runs
+        return Ledger(versions, runs, progress_of(self.state), complete_since(runs))
 
     @property
     def is_load(self) -> bool:
@@ -206,10 +192,6 @@ class Series:
 
 
 def _version_of(schedule: Schedule, at_unix_ms: int) -> RuleVersion:
-    return RuleVersion.of(
-        schedule.rule,
-        at_unix_ms,
-        schedule.overlap.value,
-        schedule.covers,
-        is_paused=schedule.paused,
+    return RuleVersion(
+        schedule.rule, at_unix_ms, schedule.overlap.value, schedule.covers, schedule.paused
     )

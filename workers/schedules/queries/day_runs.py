@@ -57,13 +57,8 @@ async def read_runs(job_space: JobSpace, pasts: Sequence[ScheduleHistory], perio
 
 async def refresh_late_runs(job_space: JobSpace, pasts: Sequence[ScheduleHistory]) -> None:
     """Read which of the cached runs have not covered the days that they merged."""
-    late_runs = [(past, run) for past in pasts if past.merged_runs for run in past.merged_runs]
-    named_runs = ((past.name, run) for past, run in late_runs)
-    selected = await read_uncovering(job_space.client, job_space.places, named_runs)
-    for past, run in late_runs:
-        if ((past.name, run.number) in selected) != (run.number in past.uncovering):
-            past.uncovering ^= {run.number}
-            past.reset_ledger()
+    ledgers = ((past.name, past.ledger) for past in pasts if past.has_merged_runs)
+    await read_uncovering(job_space.client, job_space.places, ledgers)
 
 
 async def _read_last_runs(
@@ -97,7 +92,6 @@ def _try_store_runs(
     """
     after_unix_ms, until_unix_ms = period
     runs_in_period = list[Started]()
-    merged_runs = list[Started]()
     oldest_kv = None
     oldest_unix_ms = past.state.settled_unix_ms
     for kv in reversed(kvs):
@@ -116,8 +110,6 @@ def _try_store_runs(
             runs_in_period.append(
                 Started(int(number, 16), run_id.decode(), kv.create_revision, interval)
             )
-            if interval.merged_from_unix_ms:
-                merged_runs.append(runs_in_period[-1])
         elif oldest_unix_ms <= after_unix_ms - AHEAD_MS_MAX:
             break
     # If the records do not reach the start of the period, older ones are unread or were deleted.
@@ -129,9 +121,5 @@ def _try_store_runs(
         )
         if first_number > 1 and not is_history_trimmed:
             return False
-    past.read = period
-    past.runs = runs_in_period
-    past.merged_runs = merged_runs
-    past.reset_ledger()
-    past.forgotten_unix_ms = oldest_unix_ms if is_history_trimmed else 0
+    past.store_runs(period, runs_in_period, oldest_unix_ms if is_history_trimmed else 0)
     return True

@@ -35,8 +35,8 @@ from coord.workers.schedules.scheduler.ledger_rows import progress_of
 from coord.workers.timetable.days import first_due_times
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.ledger import Fate, Ledger
+from coord.workers.timetable.rule_versions import RuleVersion
 from coord.workers.timetable.rules import Rule
-from coord.workers.timetable.timeline import RuleVersion
 from coord.workers.timetable.times import is_due, is_in_pause
 
 Outcome = Literal["planned", "paused", "skipped", "moved", "missed"] | RunStatus
@@ -164,9 +164,8 @@ class ScheduleHistory(msgspec.Struct, gc=False):
         versions: the edits, oldest first.
         runs: the runs that were due or started within `read`, and the later ones that have merged
             times or have rows of the ledger; newest first.
-        merged_runs: those of `runs` that have merged times.
+        has_merged_runs: whether any of `runs` has merged times.
         plain_after_unix_ms: no pause or gap stops a later time, so listing it needs no ledger.
-        uncovering: see `Ledger`. It can change while the state does not.
         read: the period whose runs are cached; None if no runs were read.
         forgotten_unix_ms: runs up to this time may have been trimmed from the history.
         recorded: the period in which the records of the edits add or change lines, if any.
@@ -180,9 +179,8 @@ class ScheduleHistory(msgspec.Struct, gc=False):
     read: Period | None = None
     forgotten_unix_ms: int = 0
     recorded: Period | None = None
-    merged_runs: Sequence[Started] = ()
+    has_merged_runs: bool = False
     plain_after_unix_ms: int = UNIX_MS_MAX
-    uncovering: frozenset[int] = frozenset()
     _ledger: Ledger[Started] | None = None
 
     def __post_init__(self) -> None:
@@ -197,24 +195,26 @@ class ScheduleHistory(msgspec.Struct, gc=False):
         """The ledger for the times within `read`."""
         if self._ledger is None:
             versions = [
-                RuleVersion.of(
+                RuleVersion(
                     timing.rule,
                     version.since_unix_ms,
                     timing.overlap.value,
                     timing.covers,
-                    is_paused=timing.paused,
+                    timing.paused,
                 )
                 for version in self.versions
                 if (timing := version.timing)
             ]
             progress = progress_of(self.state)
-            self._ledger = Ledger(
-                versions, self.runs[::-1], progress, self.forgotten_unix_ms, self.uncovering
-            )
+            self._ledger = Ledger(versions, self.runs[::-1], progress, self.forgotten_unix_ms)
         return self._ledger
 
-    def reset_ledger(self) -> None:
-        """Call this after changing a field that the ledger is built from."""
+    def store_runs(self, read: Period, runs: Sequence[Started], forgotten_unix_ms: int) -> None:
+        """Replace the cached runs, and the ledger that was built from them."""
+        self.read = read
+        self.runs = runs
+        self.has_merged_runs = any(run.firing.merged_from_unix_ms for run in runs)
+        self.forgotten_unix_ms = forgotten_unix_ms
         self._ledger = None
 
 

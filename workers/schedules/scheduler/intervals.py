@@ -10,7 +10,6 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.run_info import RunStatus, local_time
 from coord.workers.schedules.fate_names import FATE_NAMES
 from coord.workers.schedules.schedule import Overlap, StartedId
-from coord.workers.schedules.scheduler.pending_intervals import pending_backfill_intervals
 from coord.workers.schedules.scheduler.runs import read_runs
 from coord.workers.schedules.scheduler.starting import ScheduleSnapshot
 from coord.workers.timetable.intervals import Fired
@@ -76,16 +75,11 @@ async def read_intervals(
     the two reads appears to be missing.
     """
     schedule = snapshot.schedule
-    backfill = snapshot.backfill
     zone = schedule.rule.zone
     fates = {due: ledger.fate_of(due) for due in starts}
     fired_runs = {fired.number: fired for _, fired in fates.values() if fired}
     runs = {run.number: run for run in await read_runs(job_space, schedule, [*fired_runs.values()])}
-    pending = (
-        pending_backfill_intervals(backfill, schedule.rule)
-        if backfill and not backfill.paused
-        else ()
-    )
+    pending = () if snapshot.backfill and snapshot.backfill.paused else snapshot.backfill_intervals
     backfill_by_due = {interval.due_unix_ms: interval for interval in pending}
     records = []
     for due, (fate, fired) in fates.items():

@@ -1,5 +1,9 @@
 """Records missed scheduled times, which the doctor reports until they are run. No I/O.
 
+The transaction that adds a `MISSED` row to the ledger also writes this record. A row leaves the
+history with its run, and only a read of that history finds it. These records stay for a year, and
+one read finds those of all schedules. The previous release reads and writes only these.
+
 An outage is one record, however many times were missed. A later run for one of them writes a marker
 next to the record, so that the steward, edits and requests need not read anything. 0.6.0 keeps only
 the last miss, in a separate key, which is still read.

@@ -19,7 +19,7 @@ from coord.workers.jobs.run_info import Period
 from coord.workers.schedules.schedule import Overlap, Schedule
 from coord.workers.timetable.coverage import CoverageHistory
 from coord.workers.timetable.intervals import Interval, read_fired_for
-from coord.workers.timetable.timeline import RuleVersion
+from coord.workers.timetable.rule_versions import RuleVersion
 
 
 async def with_period(job_space: JobSpace, schedule: Schedule, run: Interval) -> Interval:
@@ -52,7 +52,7 @@ async def _read_recorded_period(job_space: JobSpace, schedule: Schedule, due: in
 async def _compute_period(job_space: JobSpace, schedule: Schedule, due: int) -> Period | None:
     """Return the period of a scheduled time. A time before the last edit needs the older rules."""
     # Only the rule and `covers` of a version determine its periods.
-    versions = [RuleVersion(schedule.rule, 0, needs_every_run=False, covers=schedule.covers)]
+    versions = [RuleVersion(schedule.rule, covers=schedule.covers)]
     if due <= schedule.edited_unix_ms:
         versions[:0] = await RuleVersions(job_space.client, job_space.places).of(schedule.name)
     return CoverageHistory(versions).period_of(due)

@@ -43,7 +43,6 @@ from coord.workers.pipelines.run_steps import detect_recorded_steps, read_step_n
 from coord.workers.pipelines.spec import Stage
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.scheduler.intervals import FAILED, IntervalRecord
-from coord.workers.schedules.scheduler.pending_intervals import pending_backfill_intervals
 from coord.workers.schedules.scheduler.replaced_runs import read_children_by_due
 from coord.workers.schedules.scheduler.rerun_decision import (
     UNFINISHED,
@@ -424,12 +423,10 @@ class Repairs:
 
     def _is_backfilled(self, record: Interval) -> bool:
         """Tell whether the current backfill will start a new run for an interval."""
-        backfill = self._snapshot.backfill
         due = record.due_unix_ms
-        pending_runs = pending_backfill_intervals(backfill, self._schedule.rule) if backfill else ()
         return any(
             due in (run.due_unix_ms, run.stands_for_unix_ms) and not run.continues
-            for run in pending_runs
+            for run in self._snapshot.backfill_intervals
         )
 
     async def _read_step_flags(self) -> dict[int, bool]:

@@ -65,7 +65,11 @@ from coord.workers.schedules.scheduler.misses import (
     build_trim_expired_ops,
     record_miss_ops,
 )
-from coord.workers.schedules.scheduler.pending_intervals import is_waiting, waiting_times
+from coord.workers.schedules.scheduler.pending_intervals import (
+    is_waiting,
+    pending_backfill_intervals,
+    waiting_times,
+)
 from coord.workers.schedules.scheduler.plan import Plan, new_deadlines
 from coord.workers.schedules.scheduler.stored_form import (
     decode_backfill,
@@ -121,6 +125,12 @@ class ScheduleSnapshot:
     queue_limited: bool = False
     running: int = 0
     is_earlier: bool = False
+
+    @property
+    def backfill_intervals(self) -> Iterable[Interval]:
+        """The intervals that its backfill, even a paused one, has yet to start."""
+        backfill = self.backfill
+        return pending_backfill_intervals(backfill, self.schedule.rule) if backfill else ()
 
 
 async def read_schedules(
@@ -248,8 +258,8 @@ def take(
     elif known.active_run is not None and schedule.overlap is not Overlap.ALLOW:
         # The cache may be behind. No run must be skipped or delayed for a job that has ended.
         compare.append(_still_active_guard(places, schedule, known.active_run))
-    steps += build_deadline_ops(places, schedule, known.state or plan.state, plan.state)
-    state = with_step_rows(known.state or plan.state, plan.state, plan.missed_unix_ms)
+    state, decision_ops = record_decisions(places, schedule, known.state or plan.state, plan)
+    steps += decision_ops
     retry_by_pipeline = {retry.pipeline: retry for retry in retries}
     for interval in plan.starts:
         run_txn, state = _build_run_txn(
@@ -264,34 +274,31 @@ def take(
         steps += run_txn.ops
     steps += _build_trim_history_ops(places, schedule, state) if plan.starts else []
     steps += build_catch_up_ops(places, schedule.name, plan.starts)
-    steps += build_miss_ops(places, schedule, known.state or state, plan)
     steps += build_trim_expired_ops(places, schedule, now_unix_ms) if plan.starts else []
     steps.append(ops.put(places.state(schedule.name), encode_state(state)))
     return PendingTxn(tuple(compare), tuple(steps)), state
 
 
-def build_deadline_ops(
-    places: SchedulePlaces, schedule: Schedule, old_state: ScheduleState, new_state: ScheduleState
-) -> list[TxnOp]:
-    """Return the operations that store the deadlines of the times which a step decides."""
-    return [
+def record_decisions(
+    places: SchedulePlaces, schedule: Schedule, old_state: ScheduleState, plan: Plan
+) -> tuple[ScheduleState, list[TxnOp]]:
+    """Return a plan's state with its rows, and the writes of its deadlines and missed times."""
+    deadline_ops: list[TxnOp] = [
         ops.put(
             places.deadline(
                 schedule.name, deadline.kind, deadline.due_unix_ms, deadline.at_unix_ms
             ),
             encode(deadline),
         )
-        for deadline in new_deadlines(schedule, old_state, new_state)
+        for deadline in new_deadlines(schedule, old_state, plan.state)
     ]
+    state = with_step_rows(old_state, plan.state, plan.missed_unix_ms)
+    return state, deadline_ops + _build_miss_ops(places, schedule, old_state, plan)
 
 
-def build_miss_ops(
+def _build_miss_ops(
     places: SchedulePlaces, schedule: Schedule, old_state: ScheduleState, plan: Plan
 ) -> list[TxnOp]:
-    """Return the operations that record the scheduled times which a plan misses.
-
-    Without a record, they could not later be distinguished from times during a pause.
-    """
     settled_unix_ms = plan.state.settled_unix_ms
     count = plan.state.missed - old_state.missed
     until_unix_ms = plan.missed_unix_ms or settled_unix_ms

@@ -38,7 +38,6 @@ from coord.workers.pipelines.unchanged_runs import read_baseline
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.scheduler.approval_turns import is_idle
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
-from coord.workers.schedules.scheduler.pending_intervals import pending_backfill_intervals
 from coord.workers.schedules.scheduler.repairs import Repairs
 from coord.workers.schedules.scheduler.rerun_decision import Facts, Rerun, RerunDecision, decide
 from coord.workers.schedules.scheduler.runs import read_runs
@@ -139,15 +138,15 @@ class RecentRuns:
         changed_input = await self._search.changed_input(schedule.name, due, run)
         timed_out = self._stages_failed_at_gate(run) if run and not changed_input else []
         is_declared = bool(run and find_newly_declared_stages(run, self._pipeline))
-        backfill = self._snapshot.backfill
-        backfill_intervals = pending_backfill_intervals(backfill, schedule.rule) if backfill else ()
         facts = Facts(
             "cancelled" if run and run.cause_code == cause_codes.CANCELLED else last_run.state,
             is_pipeline=True,
             is_outdated=bool(changed_input or timed_out or is_declared),
             is_marked=last_run.id == NO_PIPELINE,
             is_rejected=last_run.is_rejected,
-            is_queued=any(interval.due_unix_ms == due for interval in backfill_intervals),
+            is_queued=any(
+                interval.due_unix_ms == due for interval in self._snapshot.backfill_intervals
+            ),
         )
         decision = decide(_AUTOMATIC, facts)
         if decision is RerunDecision.NOT_SELECTED:
