@@ -174,13 +174,8 @@ async def join_holders(
 
     A key is omitted from the result if its call must be retried, as after freeing a borrowed key.
     """
-    # The caller's entry may be the second one, if the holder has lent it the key.
-    borrowed_keys = [
-        job_space.places.unique(conflict.new.job.unique) + caller.encode()
-        for conflict in collisions
-        if (caller := conflict.new.job.headers.get(SCHEDULED_CALLER))
-    ]
-    if borrowed_keys:
+    await _return_lent_keys(job_space, collisions)
+    if borrowed_keys := [conflict.entry.key for conflict in collisions if conflict.is_with_caller]:
         await job_space.client.txn(success=map(ops.delete, borrowed_keys))
         collisions = [conflict for conflict in collisions if not conflict.is_with_caller]
     errors = await check_collisions(job_space, collisions)
@@ -190,6 +185,18 @@ async def join_holders(
         if joins and not await add_owner(job_space, new_job.job, entry, holder):
             del errors[new_job.job.unique]
     return errors
+
+
+async def _return_lent_keys(job_space: JobSpace, collisions: Sequence[Collision]) -> None:
+    """Free the keys that callers have borrowed from the holders, so that they can wait for them."""
+    deletions = [
+        ops.delete(job_space.places.unique(conflict.new.job.unique) + caller.encode())
+        for conflict in collisions
+        if (caller := conflict.new.job.headers.get(SCHEDULED_CALLER)) and caller != conflict.holder
+    ]
+    if deletions:
+        with if_permitted():
+            await job_space.client.txn(success=deletions)
 
 
 def with_lent_key(job: Job) -> Job:

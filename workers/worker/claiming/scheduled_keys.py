@@ -12,7 +12,7 @@ and stores the key in the job as `_declared_key`. Below format level 9, it only 
 A job lets newer jobs go first for PATIENCE_MS, in which a chain of spawns usually ends. Then it
 borrows the key from a newer holder that is waiting. That holder gets the header LENT_KEY, and waits
 in turn. So every lasting wait is for an older job, as with order keys, and no cycle lasts. If
-the holder is running, the job leaves a request, for which the steward delays the next spawn.
+the holder is under way, the job leaves a request, for which the steward delays the next spawn.
 
 A job does not wait for a holder with its own order key, because that holder waits for it. It runs
 without the unique key then, and the order key keeps the two apart.
@@ -55,7 +55,7 @@ from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import inherit_run
-from coord.workers.jobs.states import ENDED, State
+from coord.workers.jobs.states import ENDED
 from coord.workers.worker.held_job import Defer, HeldJob
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker.session_context import SessionContext
@@ -153,7 +153,7 @@ async def _try_take(context: SessionContext, unique: str, held: HeldJob) -> bool
 async def _ask_to_borrow(
     context: SessionContext, unique: str, held: HeldJob, holder_id: JobId
 ) -> PendingTxn | None:
-    """Return the transaction that makes a holder wait for an overdue job; None if it need not."""
+    """Return the transaction that makes a holder wait for an overdue job; None to keep waiting."""
     job_space = context.job_space
     is_overdue = context.timer.now_unix_ms() - held.job.created_unix_ms >= PATIENCE_MS
     is_older = held.id.item[1:] < holder_id.item[1:]  # without the digit of the priority
@@ -167,14 +167,13 @@ async def _ask_to_borrow(
 
     with if_permitted(), suppress(Misuse):  # a job of the maximum size has no room for the header
         holder = await find(job_space, holder_id)
-        if holder and holder.state is State.RUNNING:
-            await job_space.leases.retrying(leave_request)
-        elif holder and holder.job and _can_lend(holder, unique):
+        if holder and holder.job and _can_lend(holder, unique):
             kv = holder.kv
             return PendingTxn(
                 (ops.modified(kv.key, "==", kv.mod_revision),),
                 (ops.put(kv.key, encode_job(with_lent_key(holder.job))), ops.delete(request_key)),
             )
+        await job_space.leases.retrying(leave_request)
     return None
 
 

@@ -58,6 +58,26 @@ def test_a_chain_of_spawns_lets_the_job_run_and_then_continues(way, run_s, delay
     assert not poller.has_overlapped
 
 
+def test_a_chain_of_durable_functions_lets_the_job_run():
+    app = App()
+    calls = []
+
+    @app.job(unique=Unique(key="sales", policy="keep"))
+    def poll(flow: Flow, caller: str) -> None:
+        flow.step(calls.append, caller)
+        flow.sleep(55)
+        flow.spawn(poll.call(caller))
+
+    builder = PipelineBuilder("nightly")
+    builder.stage(poll)("nightly")
+    with Kit(app, check_flows=False) as kit:
+        poll.enqueue("chain")
+        pipeline = app.pipelines.start(builder.build())
+        kit.advance(minutes=9)
+        assert calls == [*["chain"] * 7, "nightly", *["chain"] * 2]
+        assert app.pipelines.status(pipeline).state.value == "done"
+
+
 def test_crossed_unique_keys_and_order_keys_do_not_deadlock():
     poller = Poller()
 
@@ -90,7 +110,8 @@ def test_the_replacement_of_a_holder_also_waits_for_the_borrower():
     assert not poller.has_overlapped
 
 
-def test_a_durable_borrower_can_wait_for_the_holder():
+@pytest.mark.parametrize("priority", [0, 9])  # either job's entry of the key may come first
+def test_a_durable_borrower_can_wait_for_the_holder(priority):
     app = App()
     results = []
 
@@ -101,7 +122,7 @@ def test_a_durable_borrower_can_wait_for_the_holder():
         return "synced"
 
     builder = PipelineBuilder("nightly")
-    builder.stage(sync.options(priority=0))(True)
+    builder.stage(sync.options(priority=priority))(True)
     with Kit(app, check_flows=False) as kit:
         app.jobs.pause("default")
         app.pipelines.start(builder.build())
