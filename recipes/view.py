@@ -54,6 +54,7 @@ class View:
         self._mirror = Mirror(client, key, prefix=prefix)
         self._label = f"{type(self).__name__} of {ops.key_bytes(key).decode(errors='replace')!r}"
         self._moved = asyncio.Event()
+        self._altered = asyncio.Event()  # like `_moved`, but not set if only the revision grows
         self._tried = asyncio.Event()  # the first read has succeeded or failed
         self._task: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -106,6 +107,10 @@ class View:
             Unavailable: the client was closed.
         """
         check_callback("holds", holds)
+        await self._until(holds, on_progress=True)
+
+    async def _until(self, holds: Callable[[], bool], *, on_progress: bool = False) -> None:
+        """Like `until`, but by default an idle view does not check `holds` every second."""
         while not holds():
             if self._task is None or self._task_pid != process.pid:
                 raise Misuse(
@@ -114,7 +119,7 @@ class View:
                 )
             if self._task.done():
                 self._task.result()
-            await self._moved.wait()
+            await (self._moved if on_progress else self._altered).wait()
 
     async def __aenter__(self) -> Self:
         if self._is_patient:
@@ -187,6 +192,7 @@ class View:
         self._has_warned = False
         self._calls = Handlers()
         self._moved, self._tried = asyncio.Event(), asyncio.Event()
+        self._altered = asyncio.Event()
         self._task_pid = process.pid
         if not self._pid:  # it is entered, not restarted
             self._pid = process.pid
@@ -234,7 +240,7 @@ class View:
             self._following.works()
             if self._has_warned:
                 self._report()
-            self._wake()
+            self._wake(is_progress_only=not events)
 
     def _changed(self) -> None:
         self._report()
@@ -252,9 +258,12 @@ class View:
                 log.warning("%s has stopped: %r", self._label, error)
         self._wake()
 
-    def _wake(self) -> None:
+    def _wake(self, *, is_progress_only: bool = False) -> None:
         self._moved.set()
         self._moved = asyncio.Event()
+        if not is_progress_only:
+            self._altered.set()
+            self._altered = asyncio.Event()
 
     def _watch_clock(self) -> None:
         """Check regularly for staleness, because a watch raises nothing during an outage."""

@@ -24,7 +24,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
             "jobs.queues.limit:limit",
             "Limit how many jobs run at once or start per period.",
         ),
-        "build": ("jobs.build:build", "Show, rebuild and roll back builds."),
+        "build": ("jobs.build:build", "Show, rebuild, roll back and delete builds."),
         "quota": ("jobs.queues.quota:quota", "Limit how many jobs a queue or a space holds."),
         "apply": (
             "jobs.declarations.apply:apply",

@@ -191,6 +191,19 @@ class Copies:
                     folders.remove(self.folder / name)
                     lock.delete()
 
+    def remove_all(self, *, with_target: bool) -> None:
+        """Delete all copies that no process uses. The caller holds the `Turn`."""
+        self._last_good.unlink(missing_ok=True)
+        if with_target:
+            # Renamed first, so that a crash leaves no half of a folder, which would be adopted.
+            draft = draft_of(self.target)
+            folders.remove(draft)
+            self.target.rename(draft)
+        folders.remove(draft_of(self.target))
+        self.remove_unused(newest=-1)
+        with suppress(OSError):  # a copy is still in use
+            self.folder.rmdir()
+
     def _is_needed(self, name: str, newest: int) -> bool:
         copy = self._open(name)
         if copy is None:

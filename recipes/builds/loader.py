@@ -131,6 +131,19 @@ class Loader:
         except OSError as error:
             log.warning("old versions in %s were not deleted: %s", self._copies.folder, error)
 
+    async def remove_all(self, is_deleted: Callable[[], bool]) -> None:
+        """Delete the target and the unused copies of a deleted build, and log a failure."""
+
+        def remove() -> None:
+            if is_deleted():  # a new version may have arrived during the wait for the turn
+                self._copies.remove_all(with_target=self._target_has_version())
+
+        try:
+            if self._copies.folder.exists():
+                await self._in_turn(remove)
+        except OSError as error:
+            log.warning("the copies of the deleted build in %s remain: %s", self._target, error)
+
     async def _adopt_target(self) -> None:
         self._copies.folder.mkdir(exist_ok=True)
         try:

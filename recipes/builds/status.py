@@ -9,6 +9,7 @@ with `result`. So all views and the doctor agree on them, even after restarts.
     result/unended    the same without a lease, so a crash leaves it     value: empty
     result/published  written together with each version                 value: Stamp
     result/rollback   the last rollback                                  value: Rollback
+    result/deleted    the last deletion of a build that a job computes   value: Deletion
 
 An attempt is recorded before it computes. If it is neither running nor ended, it has crashed.
 Ending an attempt needs only deletions, which work even when the cluster is full.
@@ -38,6 +39,7 @@ RUNNING = b"result/running"
 PUBLISHED = b"result/published"
 UNFINISHED = b"result/unended"
 ROLLBACK = b"result/rollback"
+DELETED = b"result/deleted"
 BESIDE_RESULT = (WANTED, ATTEMPT, RUNNING, UNFINISHED, PUBLISHED)  # the status keys
 BEHIND = b"behind/"
 """The prefix of a leased key for each view that cannot get a version, with its name and error."""
@@ -125,6 +127,18 @@ class Rollback(msgspec.Struct, frozen=True):
     version: int
     to: int
     withdrawn: tuple[int, ...]
+
+
+class Deletion(msgspec.Struct, frozen=True):
+    """A deletion. It cancels all versions and requests from before the revision of its key.
+
+    Attributes:
+        had_blobs: whether a deleted version was large, so that a repeated call deletes its blob.
+        blob_folder: the folder of that blob; "" for an object store.
+    """
+
+    had_blobs: bool = False
+    blob_folder: str = ""
 
 
 class Server(msgspec.Struct, frozen=True):

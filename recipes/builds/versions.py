@@ -397,7 +397,10 @@ class Versions:
         # The replaced version stays, so that the build's history shows it as withdrawn.
         staying = history.kept_after(content, stamp.withdrawn, range(publication.version))
         numbers = list({publication.version, *staying})
-        publish = partial(self._publish, publication, content, stamp, numbers, (), cancel_requests)
+        guards = [ops.exists(self.key)]  # or it could undo a deletion
+        publish = partial(
+            self._publish, publication, content, stamp, numbers, guards, cancel_requests
+        )
         try:
             newest = await publish()
         except MaybeDone as unknown_outcome:

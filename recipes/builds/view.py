@@ -3,7 +3,8 @@
 Guarantee: `current` is the published version, or that version is being loaded, or `error` explains
 why not. This holds during outages and after restores, which can bring back an earlier version. It
 also holds if a computation fails, crashes or hangs, because all views read its state (`status.py`).
-Once set, `current` is only replaced by a version that was downloaded and loaded.
+Once set, `current` is only replaced by a version that was downloaded and loaded, or cleared
+when the build is deleted.
 
 What breaks it: nothing is built unless a job or a view with `compute` runs.
 
@@ -36,6 +37,7 @@ from coord.recipes.builds.loader import LoadCrashed, Loaded, Loader, LoadFailed
 from coord.recipes.builds.publications import Publication
 from coord.recipes.builds.server_reports import report_server
 from coord.recipes.builds.status import (
+    DELETED,
     SLOW_FACTOR,
     SLOW_MS_MIN,
     Server,
@@ -120,7 +122,12 @@ class BuildView(View):
     def error(self) -> CoordError | None:
         """Why `current` is missing or may be out of date, or None."""
         if (error := super().error) is None and self._current is None:
-            return Unavailable("no version has been received yet")
+            why = (
+                "the build was deleted"
+                if self._is_deleted()
+                else "no version has been received yet"
+            )
+            return Unavailable(why)
         return error
 
     async def wait(self) -> Built:
@@ -131,7 +138,7 @@ class BuildView(View):
 
     async def change(self) -> Built:
         """Return `current` once it exists and differs from what the previous call returned."""
-        await self.until(lambda: self._current is not self._reported)
+        await self.until(lambda: self._current is not None and self._current is not self._reported)
         assert self._current is not None
         self._reported = self._current
         return self._current
@@ -145,6 +152,15 @@ class BuildView(View):
         """The revision of the version in the store; 0 for none."""
         kv = self._mirror.keys.get(self._versions.key)
         return 0 if kv is None else kv.mod_revision
+
+    @property
+    def _deleted(self) -> int:
+        """The revision of the build's last deletion; 0 for none."""
+        kv = self._mirror.keys.get(self._versions.prefix + DELETED)
+        return 0 if kv is None else kv.mod_revision
+
+    def _is_deleted(self) -> bool:
+        return self._deleted > self._published
 
     @property
     def _status(self) -> Status:
@@ -188,6 +204,9 @@ class BuildView(View):
             self._wake()
 
     def _take(self, events: tuple[Event, ...]) -> None:
+        if self._current and self._current.revision < self._deleted:
+            self._in_use = self._replaced = self._reported = None
+            self._received = 0
         if self._path is not None:  # now, because the download may hang or the cluster may fail
             withdrawals.note(self._path, self._status.stamp.withdrawn)
         if self._following.error is None:
@@ -242,7 +261,7 @@ class BuildView(View):
         if not is_behind():
             self._failure = ""
             self._receiving.works()
-            await self.until(is_behind)
+            await self._until(is_behind)
         tried = self._published
         publication = (await self._versions.newest()).found
         if publication is None:
@@ -274,7 +293,7 @@ class BuildView(View):
 
     def _is_withdrawn(self, publication: Publication) -> bool:
         status = self._status
-        return (
+        return publication.revision < self._deleted or (
             status.revision > publication.revision
             and publication.content.digest in status.stamp.withdrawn
         )
@@ -286,7 +305,9 @@ class BuildView(View):
         await self._until_or_after(
             lambda: self._is_withdrawn(publication), usual_s * 2**self._overtaken
         )
-        await self.until(lambda: self._published not in (0, publication.revision))
+        await self.until(
+            lambda: self._published not in (0, publication.revision) or self._is_deleted()
+        )
         self._overtaken += not self._is_withdrawn(publication)
 
     async def _until_or_after(self, holds: Callable[[], bool], timeout_s: float) -> None:
@@ -306,6 +327,7 @@ class BuildView(View):
         finally:
             self._fetching_since_ms = None
             self._fetching_digest = ""
+            self._wake()  # it may have been reported as hanging
         self._fetch_took_ms = self._versions.timer.now_unix_ms() - began_ms
         return loaded
 
@@ -381,7 +403,7 @@ class BuildView(View):
             return Server(name, self._in_use.version if self._in_use else 0, problem)
 
         name = display_name(self._name)
-        await report_server(self._versions, describe, self.until)
+        await report_server(self._versions, describe, self._until)
 
     async def _report_lost(self, lost: VersionLost) -> None:
         """Request a rebuild of a lost version; of a later one only after REPORT_LOST_S."""
@@ -416,6 +438,8 @@ class BuildView(View):
 
     async def _start_with_older(self) -> None:
         assert self._loader is not None
+        if self._deleted:  # the copy may be older than the deletion
+            return
         # Loading the same content a second time would only double the memory.
         being_loaded = "" if self._hung_ms() else self._fetching_digest
         try:
@@ -423,7 +447,7 @@ class BuildView(View):
             if loaded is None or loaded.digest in self._status.stamp.withdrawn:
                 if self._hung_ms():
                     await self._use_earlier()
-            elif self._in_use is None:
+            elif self._in_use is None and not self._deleted:
                 self._use(loaded)
         except Exception:
             log.exception("%s cannot use the local copy of %s", self._label, self._path)
@@ -432,7 +456,12 @@ class BuildView(View):
         """After CLEANUP_S, delete unused copies, and the replaced one if no version has arrived."""
         assert self._loader is not None
         received = self._received
-        await asyncio.sleep(CLEANUP_S)
+        deleted = self._deleted
+        if self._is_deleted():
+            await self._loader.remove_all(self._is_deleted)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CLEANUP_S):
+                await self._until(lambda: self._deleted != deleted)
         if self._received == received:
             self._replaced = None
         if self._published:

@@ -108,10 +108,11 @@ def member(cluster, monkeypatch):
 @examples("build ")
 def test_examples_run_on_a_build(line, kit, shop, shell, tmp_path):
     @shop.app.build(blobs=tmp_path)
-    def search_index(ctx, folder):
+    def search_index(ctx, folder, customer: str = "all"):
         (folder / "file").write_text(ctx.id)
         return folder
 
+    search_index.enqueue("acme").result()
     assert [search_index.enqueue().result() for _ in range(2)] == [1, 2]
     assert shell(line)
 

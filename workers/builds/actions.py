@@ -1,5 +1,6 @@
-"""What `coord build` and the console do with a build: find, describe, rebuild and roll back."""
+"""What `coord build` and the console do with a build: describe, rebuild, roll back and delete."""
 
+import shlex
 from typing import Any
 
 import msgspec
@@ -13,28 +14,34 @@ from coord.recipes.builds.results import NoBlobStore
 from coord.recipes.builds.versions import Versions
 from coord.recipes.errors import StorageUnavailable, Undecodable
 from coord.workers.builds.job_versions import JobVersions
+from coord.workers.builds.names import BuildName
 from coord.workers.builds.reports import BuildReport, read_builds, read_report
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.store import JobStore
 
+_KNOWN_MAX = 20  # names in an error
+
 
 async def find_build(jobs: JobStore, name: str) -> BuildReport:
-    """Return the build of the job function `name`, or else that with the key prefix `name`.
+    """Return the build that has a name of `BuildName`, or else that with the key prefix `name`.
 
     Raises:
         Refused: there is none, or the user may not read it.
     """
-    build = await read_report(jobs, jobs.places.build(name))
+    build = await read_report(jobs, jobs.places.build(str(BuildName.parse(name))))
     try:
         build = build or await read_report(jobs, name.encode())
     except Refused:
         if name.endswith("/"):  # any other is more likely a misspelt function than a prefix
             raise
     if build is None:
-        known = ", ".join(other.name for other in (await read_builds(jobs)).reports) or "none"
+        others = sorted((await read_builds(jobs)).reports, key=lambda other: other.has_arguments)
+        known = ", ".join(other.name for other in others[:_KNOWN_MAX]) or "none"
+        if len(others) > _KNOWN_MAX:
+            known += f" and {len(others) - _KNOWN_MAX} more"
         detail = (
             f"no build named {name!r:.200}; known builds: {known}. A build is listed once its job"
-            " has started. To build the first version, run coord job submit NAME"
+            " has started. To build the first version, run coord job submit FUNCTION"
         )
         raise Refused(detail, ErrorCode.KEY_NOT_FOUND)
     return build
@@ -43,11 +50,12 @@ async def find_build(jobs: JobStore, name: str) -> BuildReport:
 async def describe_build(jobs: JobStore, build: BuildReport) -> dict[str, Any]:
     """Return a build with its kept versions and its servers, as JSON."""
     history = await _open_versions(jobs, build).history()
+    job = await jobs.find(build.job_id) if build.job_id else None
     return {
         "name": build.name,
         "state": build.state(jobs.job_space.timer.now_unix_ms()),
         "version": build.status.version,
-        "job": str(build.job.id) if build.job else "",
+        "job": str(job.id) if job else "",
         "versions": [_describe_version(version, history) for version in history.versions],
         "servers": [msgspec.structs.asdict(server) for server in build.servers],
     }
@@ -57,7 +65,8 @@ async def rebuild(jobs: JobStore, build: BuildReport, catalog: Catalog) -> str:
     """Request a new version. Return the id of its job, or "" if no job computes this build."""
     job_id = ""
     if build.function:
-        new_job = catalog.call(build.function, {}, {}).new_job(jobs.job_space.timer.now_unix_ms())
+        args = catalog.read(build.function, dict(BuildName.parse(build.name).arguments))
+        new_job = catalog.call(build.function, args, {}).new_job(jobs.job_space.timer.now_unix_ms())
         (job_id,) = await jobs.enqueue_many([new_job])
     else:
         await Build(jobs.client, build.prefix).rebuild()
@@ -98,10 +107,41 @@ async def roll_back(
     return published.version
 
 
+def explain_undeletable(build: BuildReport) -> str:
+    """Return why `delete` refuses a build; "" if it does not."""
+    if build.function:
+        return ""
+    return (
+        f"no job computes {build.name}, and its builders would create it again; stop them, and"
+        f" run coord del --prefix {shlex.quote(build.name)}"
+    )
+
+
+async def delete(jobs: JobStore, build: BuildReport, blobs: BlobStore | None = None) -> None:
+    """Delete a build, and its large results from `blobs`, or else from the builder's folder.
+
+    Raises:
+        Refused: no job computes the build, or a worker is too old. Nothing was changed.
+        StorageUnavailable: the build is deleted, but large results remain.
+    """
+    if refusal := explain_undeletable(build):
+        raise Refused(refusal)
+    try:
+        await JobVersions(jobs, build.name, blobs).delete()
+    except (NoBlobStore, StorageUnavailable) as error:
+        await jobs.activity.record("delete", "build", build.name, "its large results remain")
+        cause = "they are in an object store" if isinstance(error, NoBlobStore) else error
+        raise StorageUnavailable(
+            f"{build.name} is deleted, but its large results remain: {cause}. To delete them, run"
+            f" coord build delete {build.name} --blobs PLACE"
+        ) from error
+    await jobs.activity.record("delete", "build", build.name)
+
+
 def _open_versions(jobs: JobStore, build: BuildReport, blobs: BlobStore | None = None) -> Versions:
     """Return the version store of a build, whether or not a job computes the build."""
     if build.function:
-        return JobVersions(jobs, build.function, blobs)
+        return JobVersions(jobs, build.name, blobs)
     return Versions(jobs.client, build.prefix, blobs)
 
 

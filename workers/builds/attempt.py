@@ -2,7 +2,8 @@
 
 An attempt is elected by writing the key `builder`, which requires that the claim of the attempt
 named there has ended. Its publication requires its own claim, so an attempt whose worker has lost
-its lease publishes nothing. A job that was requested before the last rollback is skipped.
+its lease publishes nothing. A job that was requested before the last rollback or
+deletion is skipped.
 """
 
 from functools import partial
@@ -15,7 +16,7 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.protocol.requests import Compare
-from coord.recipes.builds.status import ROLLBACK, decode_or_none
+from coord.recipes.builds.status import DELETED, ROLLBACK, decode_or_none
 from coord.recipes.builds.versions import Newest, ResultWithdrawn
 from coord.recipes.parts.interfaces import only
 from coord.workers.builds.job_versions import ElectedAttempt, JobVersions
@@ -23,6 +24,7 @@ from coord.workers.functions.context import Context, Linked, NoRetry, Skip, Snoo
 from coord.workers.jobs.job import JobId, enqueued_revision
 
 AGAIN_S = 2
+_DELETED = "the build was deleted after this rebuild was requested"
 _ROLLED_BACK = "the build was rolled back after this rebuild was requested"
 
 
@@ -42,14 +44,19 @@ class BuildAttempt:
 
         Raises:
             Snooze: another attempt is the builder, or this one has lost its claim.
-            Skip: a rollback has cancelled the request.
+            Skip: a rollback or a deletion has cancelled the request.
             StorageUnavailable: the result could not be stored.
         """
         attempt = ElectedAttempt(context._stored_id, cast("Linked", context._running).claim_token)
         guards, token = await until_answered(partial(_elect, versions, attempt))
-        # In this order, every rollback is either seen now or makes the publication fail.
+        # In this order, a rollback or deletion is either seen now or fails the publication.
         newest_at_start = await until_answered(versions.newest)
-        if await until_answered(partial(_is_cancelled_by_rollback, versions, context)):
+        if await until_answered(partial(_is_requested_before, DELETED, versions, context)):
+            resign = [ops.delete(versions.builder_key)]  # or the build would be listed again
+            is_builder = [ops.modified(versions.builder_key, "==", token)]
+            await until_answered(partial(versions.client.txn, is_builder, resign))
+            raise Skip(_DELETED)
+        if await until_answered(partial(_is_requested_before, ROLLBACK, versions, context)):
             raise Skip(_ROLLED_BACK)
         await versions.tidy(token)
         await versions.check_blobs(newest_at_start)
@@ -110,10 +117,10 @@ async def _elect(versions: JobVersions, attempt: ElectedAttempt) -> tuple[tuple[
     return (has_claim, ops.modified(key, "==", reply.revision), is_not_cancelled), reply.revision
 
 
-async def _is_cancelled_by_rollback(versions: JobVersions, context: Context) -> bool:
-    """Return whether the running job was last requested before the build's latest rollback."""
-    rollback = only(await versions.client.get(versions.prefix + ROLLBACK))
-    if rollback is None:
+async def _is_requested_before(event_key: bytes, versions: JobVersions, context: Context) -> bool:
+    """Return whether the running job was last requested before a key of the build was written."""
+    event = only(await versions.client.get(versions.prefix + event_key))
+    if event is None:
         return False
     requested_revision = enqueued_revision(JobId.parse(context.id).item.encode())
     if unique_key := context.job.unique:
@@ -121,4 +128,4 @@ async def _is_cancelled_by_rollback(versions: JobVersions, context: Context) -> 
         entry_key = versions.jobs.places.unique(unique_key) + context._stored_id.encode()
         if unique_kv := only(await versions.client.get(entry_key)):
             requested_revision = unique_kv.mod_revision
-    return requested_revision < rollback.mod_revision
+    return requested_revision < event.mod_revision

@@ -5,10 +5,13 @@ from collections.abc import Awaitable, Callable
 
 import msgspec
 
+from coord.client import ops
 from coord.errors import CoordError
+from coord.protocol.requests import TxnOp
 from coord.recipes.blobs import BlobStore
 from coord.recipes.builds.publications import Publication
-from coord.recipes.builds.status import decode_or_none
+from coord.recipes.builds.results import BuildResults
+from coord.recipes.builds.status import DELETED, SERVERS, Deletion, decode_or_none
 from coord.recipes.builds.versions import Versions
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.states import State
@@ -40,7 +43,7 @@ class ElectedAttempt(msgspec.Struct, frozen=True):
 
 
 class JobVersions(Versions):
-    """The versions that the job function `name` computes. `enqueue` requests another."""
+    """The versions of the build `name`, which a job computes. `enqueue` requests another."""
 
     is_listed = False
 
@@ -77,8 +80,9 @@ class JobVersions(Versions):
             self._lost_revision = revision
             self._requested_unix_ms = now_unix_ms
 
-    async def _find_running_builder(self) -> ElectedAttempt | None:
-        builder = decode_or_none(only(await self.client.get(self.builder_key)), ElectedAttempt)
+    async def _find_running_builder(self, revision: int = 0) -> ElectedAttempt | None:
+        kv = only(await self.client.get(self.builder_key, revision=revision))
+        builder = decode_or_none(kv, ElectedAttempt)
         return builder if builder and await builder.is_running(self.jobs) else None
 
     async def roll_back(
@@ -86,10 +90,58 @@ class JobVersions(Versions):
     ) -> Publication:
         """Roll back, and cancel the attempt that is running, to free its worker."""
         published = await super().roll_back(to, expected_newest=expected_newest, verifies=verifies)
+        await self._cancel_builder(published.revision, "the build was rolled back")
+        return published
+
+    async def delete(self) -> None:
+        """See `BuildJob.delete_async`. Without a blob store, it uses the builder's folder.
+
+        Raises:
+            NoBlobStore: the versions were deleted, but their blobs are in an unknown object store.
+        """
+        await self.jobs.job_space.levels.require(9, "deleting a build")
+        deletion, revision = await self._delete_keys()
+        await self._cancel_builder(revision, "the build was deleted", read_at=revision - 1)
+        if not deletion.had_blobs:
+            await self.tidy(revision)  # a builder may have stored a blob without publishing it
+            return
+        results = self._results
+        if not self._has_blobs and deletion.blob_folder:
+            results = BuildResults(self.prefix, BlobStore(deletion.blob_folder))
+
+        def delete_blobs(_: object) -> None:
+            results.check()  # an unmounted folder would look empty
+            results.delete_before(revision, kept=())
+
+        await self._transfer(delete_blobs)
+
+    async def _delete_keys(self) -> tuple[Deletion, int]:
+        """Replace all keys except the servers' reports with a Deletion; return it and its revision.
+
+        The key `builder` goes too, which makes the publication of a running attempt fail.
+        """
+        key = self.prefix + DELETED
+        while True:
+            history = await self.history()
+            deletion = decode_or_none(only(await self.client.get(key)), Deletion) or Deletion()
+            if large := [kept.content for kept in history.versions if kept.content.reference]:
+                deletion = Deletion(had_blobs=True, blob_folder=large[0].blob_folder)
+            writes: list[TxnOp] = [
+                ops.delete(self.prefix, range_end=key),
+                ops.put(key, msgspec.json.encode(deletion)),
+                ops.delete(key + b"\0", range_end=self.prefix + SERVERS),
+            ]
+            # A version that is published after the read may be the first with a blob.
+            newest_revision = history.newest.revision if history.newest else 0
+            reply = await self.client.txn([ops.modified(self.key, "==", newest_revision)], writes)
+            if reply.succeeded:
+                return deletion, reply.revision
+
+    async def _cancel_builder(self, before: int, reason: str, read_at: int = 0) -> None:
+        """Cancel the running attempt if it was claimed before a revision, to free its worker."""
         try:
-            builder = await self._find_running_builder()
-            if builder and builder.claim_token < published.revision:
-                await self.jobs.cancel(builder.job, "the build was rolled back")
+            builder = await self._find_running_builder(read_at)
+            if builder and builder.claim_token < before:
+                await self.jobs.cancel(builder.job, reason)
         except CoordError as error:
             log.warning("the running rebuild was not stopped, but cannot publish: %s", error)
-        return published

@@ -2,36 +2,45 @@
 
 A build that a job computes is found by its keys in the job space. Other builds are listed under one
 prefix. Each user sees the builds that it may read, and is told of the others.
+
+A function can have thousands of builds, so their keys are read in bulk, and a job is looked up only
+if it has not published its version.
 """
 
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
+from itertools import batched, groupby
 
-import msgspec
 from attrs import evolve, field, frozen
 
 from coord.client import ops
-from coord.doctor.finding import Finding, Subject, error, note, warning
+from coord.client.large_reads import read_async, request_in_pages
+from coord.doctor.finding import Finding, Severity, Subject, error, note, see, warning
 from coord.durations import span_text
+from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import RangeReply
+from coord.protocol.requests import Range, RangeReply
 from coord.recipes.builds.server_keys import view_id_of
 from coord.recipes.builds.status import (
     BEHIND,
     BESIDE_RESULT,
+    DELETED,
     LAST_REPORTS,
     LISTED,
     RESULT,
+    ROLLBACK,
     SERVERS,
     Server,
     Status,
     decode_or_none,
 )
-from coord.recipes.mirror import read_all
-from coord.recipes.parts.decoding import UNREADABLE
-from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.mirror import PAGE_KEYS, read_all
+from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.paging import ask
 from coord.recipes.progress import Progress, rolled_up
 from coord.workers.builds.job_versions import BUILDER, ElectedAttempt
+from coord.workers.builds.names import BuildName
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
@@ -39,9 +48,11 @@ from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import JobStore
 
 TASKS_MAX = 100  # reports of progress that are read of each build
+NAMED_MAX = 5  # builds that one finding describes
 STUCK_MS = 600_000  # a server with an old version is reported after that, even without a problem
 BEHIND_ONLY = "behind"  # the problem of a view that has written only its key under BEHIND
 UNREACHABLE = "unreachable"  # the problem of a view of which only the last report is left
+_PROGRESS = b"progress/"
 
 
 @frozen
@@ -55,7 +66,9 @@ class BuildReport:
         progress: the first reports under `progress/` of its prefix, by task.
         servers: the open views, by name. Those of 0.7.0 appear only while they have a problem.
         function: the job function that computes it; "" if it is not computed by a job.
-        job: the job that was its builder last, if that is still known.
+        job_id: the ID of the job that was its builder last; "" for none.
+        job: that job, if it is still known and has not published the newest version.
+        is_deleted: whether it was deleted, and no job has started to build it since.
     """
 
     prefix: bytes
@@ -64,12 +77,20 @@ class BuildReport:
     progress: Mapping[str, Progress] = field(factory=dict)
     servers: tuple[Server, ...] = ()
     function: str = ""
+    job_id: str = ""
     job: JobStatus | None = None
+    is_deleted: bool = False
 
     @property
     def name(self) -> str:
-        """The name of its job function, or else its prefix as text."""
-        return self.function or self.prefix.decode(errors="backslashreplace")
+        """Its job function with the arguments, or else its prefix as text."""
+        text = self.prefix.decode(errors="backslashreplace")
+        return text.split("/")[-2] if self.function else text
+
+    @property
+    def has_arguments(self) -> bool:
+        """Whether it is one of the builds of a function that takes arguments."""
+        return self.function not in ("", self.name)
 
     @property
     def share_done(self) -> float | None:
@@ -96,8 +117,10 @@ class BuildReport:
         ]
 
     def state(self, now_unix_ms: int) -> str:
-        """Return "current", "building", "failing", "given_up", "stalled" or "unbuilt"."""
+        """Return current, building, failing, given_up, stalled, unbuilt or deleted."""
         status = self.status
+        if self.is_deleted:
+            return "deleted"
         if self.job is not None and self.job.state is State.DEAD:
             return "failing"
         if self.job is not None and self.job.state not in ENDED:
@@ -127,7 +150,10 @@ class Builds:
 
 
 async def read_builds(jobs: JobStore) -> Builds:
-    """Return the builds that jobs of this space compute, and those in the cluster's list."""
+    """Return the builds that jobs of this space compute, and those in the cluster's list.
+
+    A deleted build is included only while a server still reports it.
+    """
     job_builds_prefix = jobs.places.builds
     reports = list[BuildReport]()
     denied = {LISTED, job_builds_prefix}
@@ -144,16 +170,9 @@ async def read_builds(jobs: JobStore) -> Builds:
         denied.remove(LISTED)
         prefixes.update(key.removeprefix(LISTED) for key in listed)
     with if_permitted():
-        start = job_builds_prefix
-        end = ops.prefix_end(job_builds_prefix)
-        while first_kv := only(await jobs.client.get(start, range_end=end, limit=1)):
-            prefix = (
-                job_builds_prefix
-                + first_kv.key.removeprefix(job_builds_prefix).partition(b"/")[0]
-                + b"/"
-            )
-            prefixes.add(prefix)
-            start = ops.prefix_end(prefix)
+        job_builds = await _read_job_builds(jobs, job_builds_prefix)
+        reports += [build for build in job_builds if build.servers or not build.is_deleted]
+        prefixes -= {build.prefix for build in job_builds}
         denied.remove(job_builds_prefix)
     await with_each(sorted(prefixes), add_report)
     return Builds(tuple(sorted(reports, key=lambda report: report.name)), tuple(sorted(denied)))
@@ -161,14 +180,60 @@ async def read_builds(jobs: JobStore) -> Builds:
 
 async def read_report(jobs: JobStore, prefix: bytes) -> BuildReport | None:
     """Return a build, with its job if it has one; None if it does not exist."""
+    if prefix.startswith(jobs.places.builds):
+        builds = await _read_job_builds(jobs, prefix)
+        return next((build for build in builds if build.prefix == prefix), None)
     report = await _read_build_keys(jobs.client, prefix)
-    if not prefix.startswith(jobs.places.builds):
-        return report if report.status != Status() else None
-    builder = decode_or_none(only(await jobs.client.get(prefix + BUILDER)), ElectedAttempt)
-    if builder is None and report == BuildReport(prefix, Status()):
-        return None
-    function = prefix.removeprefix(jobs.places.builds).removesuffix(b"/").decode(errors="replace")
-    return evolve(report, function=function, job=await jobs.find(builder.job) if builder else None)
+    return report if report.status != Status() else None
+
+
+async def _read_job_builds(jobs: JobStore, prefix: bytes) -> list[BuildReport]:
+    """Return the builds of jobs whose keys begin with `prefix`, as of one revision."""
+    root = jobs.places.builds
+    scan = request_in_pages(
+        Range(prefix, range_end=ops.prefix_end(prefix), keys_only=True), PAGE_KEYS
+    )
+    listing = await read_async(partial(ask, jobs.client), scan)
+    kvs = {kv.key: kv for kv in listing.kvs}
+    # The other values are results, of up to 1 MiB each.
+    described = (RESULT + b"/", BUILDER, SERVERS, BEHIND, _PROGRESS)
+    keys = (key for key in kvs if key.removeprefix(root).partition(b"/")[2].startswith(described))
+    for batch in batched(list(keys), TXN_OPS_MAX, strict=False):
+        reply = await jobs.client.txn(
+            success=[ops.get(key, revision=listing.revision) for key in batch]
+        )
+        kvs |= {
+            kv.key: kv for part in reply.replies if isinstance(part, RangeReply) for kv in part.kvs
+        }
+
+    def name_of(key: bytes) -> bytes:
+        return key.removeprefix(root).partition(b"/")[0]
+
+    reports = []
+    unpublished = []
+    for name, build_keys in groupby(kvs, name_of):
+        build_prefix = root + name + b"/"
+        own = {key: kvs[key] for key in build_keys}
+        report = _decode_report(build_prefix, own)
+        builder_kv = own.get(build_prefix + BUILDER)
+        builder = decode_or_none(builder_kv, ElectedAttempt)
+        is_deleted = build_prefix + DELETED in own and not (builder or report.status.version)
+        if not (builder or is_deleted) and report == BuildReport(build_prefix, Status()):
+            continue
+        function = BuildName.parse(name.decode(errors="replace")).function
+        job_id = builder.job if builder else ""
+        report = evolve(report, function=function, job_id=job_id, is_deleted=is_deleted)
+        # A version that is newer than the election and the last rollback is the builder's own.
+        events = filter(None, (builder_kv, own.get(build_prefix + ROLLBACK)))
+        if builder and report.status.revision <= max(kv.mod_revision for kv in events):
+            unpublished.append(report)
+        else:
+            reports.append(report)
+
+    async def add_job(report: BuildReport) -> BuildReport:
+        return evolve(report, job=await jobs.find(report.job_id))
+
+    return reports + await with_each(unpublished, add_job)
 
 
 async def read_build(client: KeyStore, prefix: bytes) -> BuildReport | None:
@@ -181,30 +246,33 @@ async def read_build(client: KeyStore, prefix: bytes) -> BuildReport | None:
 
 async def _read_build_keys(client: KeyStore, prefix: bytes) -> BuildReport:
     """Read the status, progress and servers of a build in one transaction."""
-    progress_prefix = prefix + b"progress/"
     reads = [
         ops.get(prefix + b"line/", prefix=True, count_only=True),
-        ops.get(progress_prefix, prefix=True, limit=TASKS_MAX),
+        ops.get(prefix + _PROGRESS, prefix=True, limit=TASKS_MAX),
         ops.get(prefix + BEHIND, prefix=True),
         ops.get(prefix + SERVERS, prefix=True),
         ops.get(prefix + RESULT, keys_only=True),
         *(ops.get(prefix + name) for name in BESIDE_RESULT),
     ]
     replies = (await client.txn(success=reads)).replies
-    candidates, reports, behind, servers, *status_replies = (
-        reply for reply in replies if isinstance(reply, RangeReply)
-    )
-    status = Status.of(prefix, {kv.key: kv for reply in status_replies for kv in reply.kvs})
-    progress = {}
-    for kv in reports.kvs:
-        try:
-            report = msgspec.json.decode(kv.value, type=Progress)
-        except UNREADABLE:
-            continue  # not a report
-        progress[kv.key.removeprefix(progress_prefix).decode(errors="replace")] = report
-    return BuildReport(
-        prefix, status, candidates.count, progress, _decode_servers(prefix, servers.kvs, behind.kvs)
-    )
+    candidates, *others = (reply for reply in replies if isinstance(reply, RangeReply))
+    kvs = {kv.key: kv for reply in others for kv in reply.kvs}
+    return _decode_report(prefix, kvs, candidates.count)
+
+
+def _decode_report(
+    prefix: bytes, kvs: Mapping[bytes, KeyValue], candidates: int = 0
+) -> BuildReport:
+    def under(folder: bytes) -> list[KeyValue]:
+        return [kv for key, kv in kvs.items() if key.startswith(prefix + folder)]
+
+    progress = {
+        kv.key.removeprefix(prefix + _PROGRESS).decode(errors="replace"): report
+        for kv in under(_PROGRESS)[:TASKS_MAX]
+        if (report := decode_or_none(kv, Progress)) is not None
+    }
+    servers = _decode_servers(prefix, under(SERVERS), under(BEHIND))
+    return BuildReport(prefix, Status.of(prefix, kvs), candidates, progress, servers)
 
 
 def _decode_servers(
@@ -240,28 +308,49 @@ def build_findings(builds: Builds, now_unix_ms: int) -> Iterator[Finding]:
         yield note(
             about, f"{verb} not checked: this user may not read {name}; as root, run {grant}"
         )
+    grouped = dict[tuple[str, str], list[Finding]]()
     for build in builds.reports:
-        status = build.status
-        problem = build.state(now_unix_ms)
-        if stuck := build.stuck_servers(now_unix_ms):
-            text = (
-                f"{_describe_stuck_servers(stuck)}; "
-                f"{_describe_current_version(status, now_unix_ms)}"
-            )
-            yield warning(Subject("build", build.name), text).named("behind", status.revision)
-        if build.unreachable_servers():
-            finding = warning(Subject("build", build.name), _describe_unreachable_servers(build))
-            yield finding.named(UNREACHABLE, status.revision)
-        if problem in ("current", "building"):
-            continue
-        text = (
-            f"{_describe_problem(build, problem, now_unix_ms)}; "
-            f"{_describe_current_version(status, now_unix_ms)}"
-        )
+        for finding in _check_build(build, now_unix_ms):
+            if build.has_arguments:
+                grouped.setdefault((build.function, finding.problem), []).append(finding)
+            else:
+                yield finding
+    for (function, problem), findings in grouped.items():
+        yield _merge_findings(function, problem, findings)
+
+
+def _check_build(build: BuildReport, now_unix_ms: int) -> Iterator[Finding]:
+    status = build.status
+    subject = Subject("build", build.name)
+    problem = build.state(now_unix_ms)
+    version = _describe_current_version(status, now_unix_ms)
+    if stuck := build.stuck_servers(now_unix_ms):
+        text = f"{_describe_stuck_servers(stuck)}; {version}"
+        yield warning(subject, text).named("behind", status.revision)
+    if build.unreachable_servers():
+        finding = warning(subject, _describe_unreachable_servers(build))
+        yield finding.named(UNREACHABLE, status.revision)
+    if problem not in ("current", "building", "deleted"):
+        text = f"{_describe_problem(build, problem, now_unix_ms)}; {version}"
         make_finding = error if status.is_given_up or not status.version else warning
-        yield make_finding(Subject("build", build.name), text, status.error).named(
-            problem, status.revision
-        )
+        yield make_finding(subject, text, status.error).named(problem, status.revision)
+
+
+def _merge_findings(function: str, problem: str, findings: list[Finding]) -> Finding:
+    """Return one finding for a function's builds. Their names are user data, so only details."""
+    symptom = {
+        "behind": "servers cannot use the newest version",
+        UNREACHABLE: "unreachable servers may still use an old version",
+        "failing": "the last job failed",
+    }.get(problem, "no job is computing a version")
+    has_error = any(finding.severity is Severity.ERROR for finding in findings)
+    detail = "\n".join(f"{each.subject.name}: {each.summary}" for each in findings[:NAMED_MAX])
+    return (error if has_error else warning)(
+        Subject("build", function),
+        f"for {len(findings)} of its builds, {symptom}",
+        detail,
+        remedy=see(f"build list {function}"),
+    ).named(problem, len(findings), max(finding.extent[0] for finding in findings))
 
 
 def _describe_stuck_servers(stuck: list[Server]) -> str:

@@ -50,6 +50,7 @@ _ACTIONS: dict[str, Callable[[Places], Iterable[bytes]]] = {
     "gates": lambda places: (places.gates, places.queues),
     "builds/rebuild": lambda places: (places.queues, places.uniques, places.limits),
     "builds/rollback": lambda places: (places.builds,),
+    "builds/delete": lambda places: (places.builds,),
     "problems": lambda places: (places.acknowledgements,),
     "jobs/signal": lambda places: (places.signals,),
     "jobs/wake": lambda places: (

@@ -480,7 +480,7 @@ class Places:
         return self.space + b"build/"
 
     def build(self, name: str) -> bytes:
-        """Return the prefix of the build that the job function `name` computes."""
+        """Return the prefix of a build that a job computes; see `builds.names`."""
         return self.builds + name.encode() + b"/"
 
     @property

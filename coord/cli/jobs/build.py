@@ -1,10 +1,11 @@
-"""`coord build`: show builds and their servers, rebuild them, and roll them back."""
+"""`coord build`: show builds and their servers, and rebuild, roll back or delete them."""
 
 from typing import Any
 
 import click
 
 from coord.cli.jobs.parts.application import using_catalog
+from coord.cli.jobs.parts.confirmation import YES, confirm
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, Table, print_result, print_table, write_out
 from coord.durations import span_text
@@ -13,13 +14,22 @@ from coord.workers.builds import actions as build_actions
 from coord.workers.builds.reports import read_builds
 from coord.workers.jobs.store import JobStore
 
+_BLOBS = click.option(
+    "--blobs",
+    metavar="PLACE",
+    help="The folder or URL of the build's blob store. Default: the folder that the builder used.",
+)
+
 
 @click.group(name="build")
 def build() -> None:
-    """Show, rebuild and roll back builds.
+    """Show, rebuild, roll back and delete builds.
 
     A build is a result, such as a search index, that one worker computes and all servers load. Its
     NAME is that of a function with @app.build, or the key prefix of a coord.recipes.Build.
+
+    If the function takes arguments, each value has its own build, with a NAME such as
+    search_index:customer=acme. In a value, write a comma as %2C and a percent sign as %25.
 
     \b
     Example:
@@ -28,10 +38,13 @@ def build() -> None:
 
 
 @build.command(name="list")
+@click.argument("function", default="")
 @write_out()
 @with_job_store
-async def list_(store: JobStore, form: Format) -> None:
+async def list_(store: JobStore, form: Format, function: str) -> None:
     """List builds with their newest version.
+
+    With FUNCTION, this lists only the builds of that function.
 
     \b
     Example:
@@ -48,6 +61,7 @@ async def list_(store: JobStore, form: Format) -> None:
             "behind": sum(server.version != report.status.version for server in report.servers),
         }
         for report in builds.reports
+        if function in ("", report.function)
     ]
     print_result(
         form, rows, Table(("name", "state", "version", "servers", "behind"), map(dict.values, rows))
@@ -117,11 +131,7 @@ async def rebuild(store: JobStore, form: Format, name: str) -> None:
     metavar="VERSION",
     help="The version to return to; coord build show lists them.",
 )
-@click.option(
-    "--blobs",
-    metavar="PLACE",
-    help="The folder or URL of the build's blob store. Default: the folder that the builder used.",
-)
+@_BLOBS
 @click.option("--no-verify", is_flag=True, help="Do not check that the version's data is intact.")
 @write_out()
 @with_job_store
@@ -150,6 +160,29 @@ async def rollback(
         {"name": report.name, "version": version, "rollback_to": to},
         f"{report.name}: version {version} has the content of version {to}",
     )
+
+
+@build.command(name="delete")
+@click.argument("name")
+@_BLOBS
+@YES
+@write_out()
+@with_job_store
+async def delete(store: JobStore, form: Format, name: str, blobs: str | None, yes: bool) -> None:
+    """Delete a build with all its versions.
+
+    Servers stop using it, and delete their local copies. Rebuilds that are waiting or running are
+    cancelled. A later request builds it again, so remove its schedules first. It is safe to repeat
+    the command.
+
+    \b
+    Example:
+        coord build delete search_index:customer=acme --yes
+    """
+    report = await build_actions.find_build(store, name)
+    confirm(f"delete all versions of {report.name}", yes)
+    await build_actions.delete(store, report, BlobStore(blobs) if blobs else None)
+    print_result(form, {"name": report.name}, f"deleted {report.name}")
 
 
 def _version_row(version: dict[str, Any], now_unix_ms: int) -> tuple[object, ...]:

@@ -12,6 +12,7 @@ import pytest
 from coord.errors import Misuse, Refused
 from coord.workers import App, JobFailed, Kit, NoRetry, State
 from coord.workers.builds import actions as build_actions
+from coord.workers.builds.names import BuildName
 from coord.workers.builds.reports import build_findings, read_builds
 from coord.workers.builds.scratch import scratch_folder
 from tests.waiting import until
@@ -174,7 +175,7 @@ def test_other_users_can_read_a_blob_and_a_lost_one_is_rebuilt(site):
 
 def reporter_of_lost_data(site):
     """Return what one server calls each time that it fails to download the current version."""
-    versions = site.index._versions(site.app.wait(site.app.store()))
+    versions = site.index._versions(site.app.wait(site.app.store()), BuildName("index"))
     revision = site.app.wait(versions.newest()).found.revision
     return lambda *_: site.app.wait(versions.report_lost(revision))
 

@@ -24,3 +24,18 @@ def test_a_build_is_rolled_back_and_rebuilt(served, page):
     page.wait_for("td", "newest, rollback to 1")
     page.confirm("button", "Rebuild")
     page.wait_for("h2", "no builder running")
+
+
+def test_one_of_many_builds_is_found_and_deleted(served, page):
+    async def publish(jobs):
+        for customer in (*range(21), "z%3Cb%3E%20%26"):
+            await jobs.client.put(jobs.places.build(f"index:customer={customer}") + b"result", "1")
+
+    served.do(publish)
+    page.open(f"{served.address}/builds")
+    page.wait_for("p", "To find 2 more builds")
+    page.type("input[name=search]", "Z<b> &")
+    page.click("form button", "Search")
+    page.wait_for("h2", "index:customer=z%3Cb%3E%20%26")
+    page.confirm("button", "Delete")
+    page.wait_for("main", "No build has this text in its name")

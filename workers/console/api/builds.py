@@ -1,18 +1,21 @@
-"""Show builds with their versions and servers; rebuild them and roll them back."""
+"""Show builds with their versions and servers; rebuild, roll back and delete them."""
 
 from typing import Annotated
+from urllib.parse import unquote
 
 import msgspec
 from starlette.requests import Request
 
 from coord.workers.actions.plan import Change, Plan
 from coord.workers.builds import actions as build_actions
-from coord.workers.builds.reports import read_builds
+from coord.workers.builds.names import NAME_CHARS_MAX
+from coord.workers.builds.reports import BuildReport, read_builds
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import Body, operation
 from coord.workers.console.responses import read_request_catalog
 
-Name = Annotated[str, msgspec.Meta(min_length=1, max_length=500)]
+WITH_ARGUMENTS_MAX = 20  # in one list, because each needs a read of all its versions
+Name = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX)]
 Version = Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]
 
 
@@ -47,10 +50,17 @@ class BuildRow(msgspec.Struct):
 
 
 class BuildList(msgspec.Struct):
-    """`is_partial` tells whether the user's role hides some builds."""
+    """A list of builds.
+
+    Attributes:
+        builds: the builds that match the search.
+        is_partial: whether the user's role hides some builds.
+        omitted: how many more builds with arguments match the search.
+    """
 
     builds: list[BuildRow]
     is_partial: bool
+    omitted: int
 
 
 class RequestedRebuild(msgspec.Struct):
@@ -65,8 +75,20 @@ class RolledBack(msgspec.Struct):
     version: int
 
 
+class DeletedBuild(msgspec.Struct):
+    """The name of the build that was deleted."""
+
+    name: str
+
+
 class Rebuild(Body, frozen=True):
-    """The build to compute again: the name of its job function, or its key prefix."""
+    """The build to compute again, by its name in the list of builds."""
+
+    name: Name
+
+
+class BuildDeletion(Body, frozen=True):
+    """The build to delete, by its name in the list of builds."""
 
     name: Name
 
@@ -75,7 +97,7 @@ class BuildRollback(Body, frozen=True):
     """A rollback.
 
     Attributes:
-        name: the name of the build's job function, or its key prefix.
+        name: the name of the build in the list of builds.
         to: the version to return to.
         verify: whether to read a version above 1 MiB first. The request then fails unless the
             console finds the intact data in the builder's folder.
@@ -87,12 +109,32 @@ class BuildRollback(Body, frozen=True):
 
 
 @operation("GET /builds")
-async def list_builds(request: Request) -> BuildList:
-    """Return all builds with their retained versions, and the version that each server uses."""
+async def list_builds(request: Request, search: str = "") -> BuildList:
+    """Return builds with their retained versions, and the version that each server uses.
+
+    `search` is a part of the name. Of the builds with arguments, at most 20 are returned: an exact
+    match first, and then those with a problem.
+    """
     jobs = console_of(request).jobs
     builds = await read_builds(jobs)
-    rows = [await build_actions.describe_build(jobs, build) for build in builds.reports]
-    return BuildList(msgspec.convert(rows, list[BuildRow]), bool(builds.denied))
+    now_unix_ms = jobs.job_space.timer.now_unix_ms()
+
+    def rank(build: BuildReport) -> tuple[bool, bool]:
+        has_problem = build.state(now_unix_ms) != "current" or build.stuck_servers(now_unix_ms)
+        is_exact = build.name == search or unquote(build.name).endswith(f"={search}")
+        return not is_exact, not (has_problem or build.unreachable_servers())
+
+    matches = [
+        build
+        for build in builds.reports
+        if search in build.name or search.casefold() in unquote(build.name).casefold()
+    ]
+    with_arguments = sorted((build for build in matches if build.has_arguments), key=rank)
+    shown = [build for build in matches if not build.has_arguments]
+    shown += with_arguments[:WITH_ARGUMENTS_MAX]
+    rows = [await build_actions.describe_build(jobs, build) for build in shown]
+    omitted = len(matches) - len(shown)
+    return BuildList(msgspec.convert(rows, list[BuildRow]), bool(builds.denied), omitted)
 
 
 async def _plan_rebuild(request: Request, body: Rebuild) -> Plan:
@@ -140,3 +182,26 @@ async def roll_back_build(
     newest = plan.prepared if plan else None
     version = await build_actions.roll_back(jobs, build, body.to, newest, verify=body.verify)
     return RolledBack(version)
+
+
+async def _plan_deletion(request: Request, body: BuildDeletion) -> Plan:
+    build = await build_actions.find_build(console_of(request).jobs, body.name)
+    version = build.status.version
+    return Plan(
+        question=f"Delete {build.name} with all its versions?",
+        rows=[Change(build.name, f"version {version}" if version else "no version", "deleted")],
+        effects=[
+            "Servers stop using it, and waiting or running rebuilds are cancelled.",
+            "A later request builds it again, including a scheduled one.",
+        ],
+        refusal=build_actions.explain_undeletable(build),
+    )
+
+
+@operation("POST /builds/delete", plan=_plan_deletion)
+async def delete_build(request: Request, body: BuildDeletion) -> DeletedBuild:
+    """Delete all versions of a build that a job computes, and cancel earlier rebuilds."""
+    jobs = console_of(request).jobs
+    build = await build_actions.find_build(jobs, body.name)
+    await build_actions.delete(jobs, build)
+    return DeletedBuild(build.name)

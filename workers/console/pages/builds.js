@@ -1,10 +1,10 @@
-// Builds with their versions and servers, and buttons to rebuild and roll back.
+// Builds with their versions and servers, and buttons to rebuild, roll back and delete.
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { emptyText, link, pageHeader, relativeTime, table } from "./components.js";
 import { partialNote, withQuery } from "./coordination.js";
-import { formatNumber } from "./format.js";
+import { formatNumber, plural } from "./format.js";
 import { planButton } from "./plan_dialog.js";
 
 const STATES = {
@@ -14,24 +14,40 @@ const STATES = {
   stalled: ["warning", "stalled"],
   unbuilt: ["warning", "no builder running"],
   given_up: ["error", "stopped retrying"],
+  deleted: ["deleted", "deleted"],
 };
 
 export const hasSamples = true;
 export const title = () => "Builds";
-export const load = () => get("/api/v1/builds");
+export const load = ({ query }) => get(withQuery("/api/v1/builds", { search: query.get("search") }));
 
 /** @param {Loaded<typeof load>} data */
-export const view = (data, _route, { refresh }) => [
-  pageHeader(title()),
+export const view = (data, { query }, { go, refresh }) => [
+  pageHeader(title(), (data.omitted > 0 || query.has("search")) && searchForm(query.get("search") ?? "", go)),
   partialNote(data),
+  data.omitted > 0 && h("p", { class: "quiet" }, `To find ${plural(data.omitted, "more build")}, search by name.`),
   data.builds.length
     ? data.builds.map((build) => buildSection(build, refresh))
     : emptyText(
-        "There are no builds. A build computes one result for all servers, such as a search index. See ",
+        query.has("search") ? "No build has this text in its name. " : "There are no builds. ",
+        "A build computes one result for all servers, such as a search index. See ",
         h("code", null, "coord build --help"),
         ".",
       ),
 ];
+
+function searchForm(search, go) {
+  const onsubmit = (event) => {
+    event.preventDefault();
+    go(withQuery("/builds", { search: event.currentTarget.elements.search.value.trim() }));
+  };
+  return h(
+    "form",
+    { class: "acts", role: "search", onsubmit, "data-key": `search ${search}` },
+    h("input", { type: "search", name: "search", value: search, "aria-label": "Name of a build", "data-own": true }),
+    h("button", null, "Search"),
+  );
+}
 
 /** The state of a build. */
 export function buildBadge({ state }) {
@@ -71,6 +87,7 @@ function buildSection(build, refresh) {
       "p",
       { class: "acts" },
       planButton("Rebuild", "/api/v1/builds/rebuild", { name }, { ...options, done: `Requested a rebuild of ${name}` }),
+      !name.includes("/") && planButton("Delete", "/api/v1/builds/delete", { name }, options),
       build.job && link(`/jobs/${build.job}`, "Last job"),
       name.includes("/") && link(withQuery("/locks", { prefix: name }), "Attempts and progress"),
     ),

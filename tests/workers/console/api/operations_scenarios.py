@@ -119,6 +119,24 @@ def roll_a_build_back(browser):
     )
 
 
+@scenario("delete_build")
+def delete_a_build(browser):
+    name = "index:customer=a%2Fb"
+    key = browser.jobs.places.build(name) + b"result"
+
+    def publish_version():
+        browser.call(lambda: browser.jobs.client.put(key, "data"))
+
+    publish_version()
+    yield Case(
+        path="/builds/delete",
+        body={"name": name},
+        shows=("version 1", "Servers stop using it"),
+        is_done=lambda: not browser.call(lambda: browser.jobs.client.get(key)).kvs,
+        meanwhile=publish_version,
+    )
+
+
 @scenario("undo_setting_edit")
 def undo_the_edit_of_a_setting(browser):
     config = Config(browser.jobs.client, next_to_space(browser, "config/"))
