@@ -163,7 +163,9 @@ class GateStore:
         """Send a signal to a gate; it remains until the gate has used it or is redefined."""
     def withdraw(self, name: str, signal: str) -> bool:
         """Withdraw a signal; return whether it had been given."""
-    def open(self, name: str, by: str = ..., *, one_batch: bool = ...) -> None:
+    def open(
+        self, name: str, by: str = ..., *, one_batch: bool = ..., _revision: int = ...
+    ) -> None:
         """Open a gate by hand; it then stays open until it is closed by hand or redefined."""
     def shut(self, name: str, by: str = ...) -> None:
         """Close a gate; if its condition holds, it may reopen immediately."""

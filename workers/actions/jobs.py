@@ -7,9 +7,12 @@ from typing import Literal
 import msgspec
 from attrs import Factory, define, evolve, frozen
 
+from coord.client import ops
 from coord.errors import ErrorCode, Refused
+from coord.recipes.parts.interfaces import UntilCompacted
+from coord.recipes.parts.paging import read_each
 from coord.workers.actions.approvals import with_job_approvals
-from coord.workers.actions.plan import Change, Plan
+from coord.workers.actions.plan import ROWS_MAX, Change, Plan
 from coord.workers.flows.records import Kind
 from coord.workers.flows.store import FlowStore, FlowView
 from coord.workers.formatting.redaction import redacted
@@ -18,13 +21,15 @@ from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.fields.encoded import describe_encoded_args
 from coord.workers.jobs.fields.secret_patterns import hide_secrets
 from coord.workers.jobs.fields.tracebacks import short_headline
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import STARTS_AGAIN
-from coord.workers.jobs.lifecycle.error_kinds import kind_of, last_failure
+from coord.workers.jobs.lifecycle.error_kinds import is_retrying, kind_of, last_failure
+from coord.workers.jobs.lifecycle.unanswered import needs_person
 from coord.workers.jobs.operations.cancellation import WAITING
-from coord.workers.jobs.operations.purge import end_each, find_readable
+from coord.workers.jobs.operations.purge import delete_purged_record, end_each, find_readable
 from coord.workers.jobs.operations.rehearsal import rehearse
+from coord.workers.jobs.queries.error_details import is_waiting_for_retry, message_of
 from coord.workers.jobs.queries.error_groups import jobs_of
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.queries.status import JobStatus
@@ -51,7 +56,13 @@ LINES_MAX = 8  # of one kind in a plan
 GROUP_PAGE_JOBS = 256
 ERROR_CHARS_MAX = 200
 _STATE_AFTER = {"retry": "ready", "wake": "ready", "cancel": "cancelled", "delete": "deleted"}
-_PARTICIPLE = {"retry": "retried", "wake": "woken", "cancel": "cancelled", "delete": "deleted"}
+_PARTICIPLE = {"retry": "retried", "wake": "run now", "cancel": "cancelled", "delete": "deleted"}
+_QUESTIONS = {
+    "retry": "Retry {}?",
+    "wake": "Run {} now?",
+    "cancel": "Cancel {}?",
+    "delete": "Delete {}?",
+}
 _ACCESS_ERRORS = (ErrorCode.PERMISSION_DENIED, ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
 
 
@@ -82,6 +93,8 @@ class JobAction:
         match self.verb:
             case "delete":
                 await jobs.delete(job_id, only_dead=self.only_dead, warn=warn)
+                if not self.only_dead:
+                    await delete_purged_record(jobs.job_space, job_id)
             case "retry":
                 await replay_unseen(jobs, job_id, by=self.by, force=self.force)
             case "wake":
@@ -119,6 +132,20 @@ class JobAction:
             raise access_errors[0]
         return {job_id: str(error) for job_id, error in zip(ids, errors, strict=True) if error}
 
+    async def keep_counted(
+        self, job_space: JobSpace, statuses: Sequence[JobStatus], revision: int
+    ) -> list[JobStatus]:
+        """Return those of the jobs that are still as a plan has seen them at `revision`.
+
+        Any change excludes a job, except that a retrying job is still run if it has only failed
+        again with the same kind of error. Without a `revision`, all jobs are returned.
+        """
+        unchanged = {job.id for job in statuses if not 0 < revision < job.kv.mod_revision}
+        if self.verb == "wake":
+            changed = [status for status in statuses if status.id not in unchanged]
+            unchanged |= await _find_repeated_failures(job_space, changed, revision)
+        return [status for status in statuses if status.id in unchanged]
+
     async def find_obstacle(self, job_space: JobSpace, status: JobStatus) -> str:
         """Return why the action would be refused for a job, or have no effect; "" if neither."""
         if self.verb == "cancel":
@@ -143,6 +170,29 @@ class CheckedJobs:
     obstacles: Mapping[JobId, str]
 
 
+async def _find_repeated_failures(
+    job_space: JobSpace, statuses: Sequence[JobStatus], revision: int
+) -> set[JobId]:
+    """Return the retrying jobs that were retrying with the same kind of error at `revision`."""
+    jobs = {
+        status.id: status.job
+        for status in statuses
+        if status.job and is_waiting_for_retry(status) and not needs_person(status.job)
+    }
+    keys = (job_space.places.queue(job_id.queue).later + job_id.item.encode() for job_id in jobs)
+    with UntilCompacted():
+        replies = await read_each(
+            job_space.client, [ops.get(key, revision=revision) for key in keys]
+        )
+        return {
+            job_id
+            for (job_id, job), reply in zip(jobs.items(), replies, strict=True)
+            for earlier in (decode_job(kv.value) for kv in reply.kvs)
+            if earlier and is_retrying(earlier) and kind_of(earlier) == kind_of(job)
+        }
+    return set()
+
+
 async def find_wake_obstacle(job_space: JobSpace, status: JobStatus) -> str:
     """Return why waking a job would have no effect; "" if it would have one."""
     if status.state is not State.LATER or status.job is None:
@@ -155,8 +205,15 @@ async def find_wake_obstacle(job_space: JobSpace, status: JobStatus) -> str:
     return ""
 
 
-async def plan_for_ids(job_space: JobSpace, action: JobAction, ids: Sequence[JobId]) -> Plan:
-    """Plan an action on named jobs. The plan's `prepared` is a `CheckedJobs`."""
+async def plan_for_ids(
+    job_space: JobSpace, action: JobAction, ids: Sequence[JobId], revision: int = 0
+) -> Plan:
+    """Plan an action on named jobs. The plan's `prepared` is a `CheckedJobs`.
+
+    Retrying jobs change all the time. So a wake is bound to a `revision`, like a search.
+    """
+    is_wake = action.verb == "wake"
+    counted_revision = (revision or (await job_space.client.txn()).revision) if is_wake else 0
     selection = _Selection(job_space, action)
     unknown_ids = set(ids)
     revisions = {}
@@ -164,6 +221,9 @@ async def plan_for_ids(job_space: JobSpace, action: JobAction, ids: Sequence[Job
         unknown_ids.discard(status.id)
         is_moved = status.ending and status.ending.moved_to and action.verb != "delete"
         current = await find_moved(job_space, status.id) if is_moved else status
+        if is_wake and not await action.keep_counted(job_space, [current], revision):
+            selection.obstacles[current.id] = f"job {current.id} has changed since it was shown"
+            continue
         revisions[current.id] = current.kv.mod_revision
         selection.add(current)
     selection.obstacles.update((job_id, str(UnknownJob(job_id))) for job_id in sorted(unknown_ids))
@@ -171,9 +231,11 @@ async def plan_for_ids(job_space: JobSpace, action: JobAction, ids: Sequence[Job
     changed_ids = [job_id for job_id in revisions if job_id not in selection.obstacles]
     if action.verb == "cancel":
         plan = await with_job_approvals(job_space, plan, selection.durable_ids[:JOURNALS_MAX])
+    versions = [(str(job_id), revisions[job_id]) for job_id in changed_ids]
     return evolve(
         plan,
-        targets=([(str(job_id), revisions[job_id]) for job_id in changed_ids], plan.warnings),
+        targets=sorted(map(str, ids)) if is_wake else (versions, plan.warnings),
+        revision=counted_revision,
         only_stops=action.verb == "cancel",
         prepared=CheckedJobs(changed_ids, selection.obstacles),
     )
@@ -185,6 +247,7 @@ async def plan_for_search(
     find_page: Callable[[str, int], Awaitable[tuple[Sequence[JobStatus], str]]],
     filters: object,
     revision: int,
+    describe_match: Callable[[JobStatus], str] | None = None,
 ) -> Plan:
     """Plan an action on all jobs that a search finds. `details` has their number.
 
@@ -195,47 +258,86 @@ async def plan_for_search(
             changed since that revision, and the next cursor, which is "" at the end.
         filters: JSON data that identifies the search.
         revision: that of the plan to confirm, or 0 for a preview.
+        describe_match: returns the values for which a job matches; the plan lists them.
     """
     targets = (action.verb, action.force, action.only_dead, filters)
     if revision:
         return Plan(revision=revision, targets=targets)
     revision = (await job_space.client.txn()).revision
     selection = _Selection(job_space, action)
+    matches = Counter[str]()
     after = ""
     while True:
         statuses, after = await find_page(after, revision)
         for status in statuses:
             selection.add(status)
+        matches.update(map(describe_match, statuses) if describe_match else ())
         if not after or selection.count >= COUNTED_MAX:
             break
     plan = await selection.plan(is_cut=bool(after))
-    return evolve(plan, revision=revision, targets=targets, details={"count": selection.count})
+    return evolve(
+        plan,
+        rows=[*_build_match_rows(matches), *plan.rows],
+        revision=revision,
+        targets=targets,
+        details={"count": selection.count},
+    )
+
+
+def _build_match_rows(matches: Counter[str]) -> list[Change]:
+    """Return a row for each of the most frequent values that matched, and one for the others."""
+    listed = matches.most_common(ROWS_MAX)
+    rows = [Change(f"Found in {count_text(count, 'job')}", None, text) for text, count in listed]
+    if other_count := matches.total() - sum(count for _, count in listed):
+        others = count_text(len(matches) - len(listed), "other value")
+        rows.append(Change(f"Found in {count_text(other_count, 'job')}", None, others))
+    return rows
 
 
 @frozen
 class ErrorGroupJobs:
-    """The jobs of an error group to which an action applies; with a time, those failed by then."""
+    """The jobs of an error group to which an action applies; with a time, those failed by then.
+
+    With a `message`, only the jobs whose last error has this line; see `message_of`.
+    """
 
     job_space: JobSpace
     action: JobAction
     group_id: str
     until_unix_ms: int = 0
+    message: str = ""
 
     async def find_page(self, after: str, revision: int) -> tuple[Sequence[JobStatus], str]:
-        """Return the next jobs and cursor. With a `revision`, skip jobs that have changed since."""
+        """Return the next jobs and cursor. With a `revision`, only those that it has counted."""
+        if revision and self.action.verb == "wake":
+            # Read the group as it was. A job that fails again would otherwise be found twice.
+            with UntilCompacted():
+                return await self._read_page(after, revision, State.LATER, revision)
         state = State.LATER if self.action.verb == "wake" else State.DEAD
+        return await self._read_page(after, revision, state, 0)
+
+    async def _read_page(
+        self, after: str, revision: int, state: State, index_revision: int
+    ) -> tuple[Sequence[JobStatus], str]:
         ids, after = await jobs_of(
-            self.job_space, self.group_id, GROUP_PAGE_JOBS, after, self.until_unix_ms, state=state
+            self.job_space,
+            self.group_id,
+            GROUP_PAGE_JOBS,
+            after,
+            self.until_unix_ms,
+            state=state,
+            revision=index_revision,
         )
-        return [
+        statuses = [
             status
             async for status in find_readable(self.job_space, ids)
-            if not 0 < revision < status.kv.mod_revision
-        ], after
+            if not self.message or (status.job and message_of(status.job) == self.message)
+        ]
+        return await self.action.keep_counted(self.job_space, statuses, revision), after
 
     async def plan(self, revision: int) -> Plan:
         """Plan the action; see `plan_for_search`."""
-        filters = (self.group_id, self.until_unix_ms)
+        filters = (self.group_id, self.until_unix_ms, self.message)
         return await plan_for_search(self.job_space, self.action, self.find_page, filters, revision)
 
 
@@ -294,12 +396,16 @@ class _Selection:
         jobs = await self._drop_unchangeable()
         reasons = list(self.obstacles.values())
         if not self.count:
-            refusal = reasons[0] if reasons else f"there are no jobs to {verb}"
+            refusal = f"there are no jobs that can be {_PARTICIPLE[verb]}"
+            if reasons:
+                refusal = reasons[0]
+            elif verb == "retry":
+                refusal += ": none is dead. A job that is still retrying can be run now instead"
             if reasons[1:]:
                 refusal = (
                     f"none of these {len(reasons):,} jobs can be {_PARTICIPLE[verb]}: {refusal}"
                 )
-            return Plan(question=f"{verb.title()} jobs?", refusal=refusal)
+            return Plan(question=_QUESTIONS[verb].format("jobs"), refusal=refusal)
         notes = _count_errors(jobs)
         if self.count == len(jobs) == 1 and not is_cut:
             (job,) = jobs
@@ -317,7 +423,7 @@ class _Selection:
         if reasons:
             warnings.append(f"{count_text(len(reasons), 'job')} will not be {_PARTICIPLE[verb]}:")
         return Plan(
-            question=f"{verb.title()} {subject}?",
+            question=_QUESTIONS[verb].format(subject),
             rows=rows,
             effects=[
                 effect async for effect in _EFFECTS[verb](self._job_space, self._action, jobs)
@@ -361,9 +467,10 @@ class _Selection:
 
 
 def _count_errors(jobs: Iterable[JobStatus]) -> list[str]:
-    """Count the dead jobs by their error, or by its kind if there are too many messages."""
+    """Count the dead and retrying jobs by their error, or by its kind if there are too many."""
     by_kind = defaultdict[str, Counter[str]](Counter)
-    for job in (status.job for status in jobs if status.state is State.DEAD and status.job):
+    failed = (each for each in jobs if each.state is State.DEAD or is_waiting_for_retry(each))
+    for job in (status.job for status in failed if status.job):
         if error := hide_secrets(short_headline(last_failure(job).cause, ERROR_CHARS_MAX)):
             by_kind[kind_of(job).text][error] += 1
     groups = [Counter({text: count}) for kind in by_kind.values() for text, count in kind.items()]
@@ -407,6 +514,11 @@ async def _describe_wake(
     job_space: JobSpace, action: JobAction, jobs: Sequence[JobStatus]
 ) -> AsyncIterator[str]:
     yield "Each job becomes ready now, instead of at its scheduled time or after its retry delay."
+    if count := sum(1 for status in jobs if status.job and needs_person(status.job)):
+        yield (
+            f"For {count_text(count, 'job')}, an earlier request may have taken effect, and its "
+            "idempotency key may have expired. Running such a job can repeat that effect."
+        )
 
 
 async def _describe_cancellation(
@@ -449,7 +561,7 @@ async def _describe_deletion(
     if any(status.state not in WAITING for status in jobs):
         yield "A job that has ended is deleted permanently, with its arguments, result and logs."
     if any(status.state in WAITING for status in jobs):
-        yield "A waiting job never runs, and is then listed as cancelled."
+        yield "A waiting job never runs, and is deleted permanently. To keep its record, cancel it."
     if count := sum(1 for status in jobs if status.job and status.job.is_staged):
         yield (
             f"A pipeline needs {count_text(count, 'job')} of these, and fails without a result. To "

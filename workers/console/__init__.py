@@ -11,6 +11,7 @@ The HTTP API:
   api/                        the operations of the HTTP API, one module per resource
   operation, routes, openapi  typed functions as operations with plans; routes and description
   job_options                 job options and schedule settings in request bodies
+  bulk_actions                continues an action on many jobs after its request has ended
   bearer, idempotency         the headers Authorization and Idempotency-Key
 
 The data that pages show:

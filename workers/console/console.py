@@ -27,6 +27,7 @@ from coord.workers.statistics.reader import StatisticsReader
 SESSION = "coord.session"
 """The ASGI scope key for a session token that overrides the request's cookie."""
 _CONFIRMING = "coord.confirming"
+_PINNED = "coord.pinned"
 
 
 @frozen
@@ -98,8 +99,15 @@ class Console:
 
 def console_of(request: Request) -> Console:
     """Return the console of the user who sent a request; see `Sessions.of`."""
-    console = request.scope.get(_CONFIRMING) or request.app.state.sessions.of(token_of(request))
+    console = request.scope.get(_CONFIRMING) or request.scope.get(_PINNED)
+    console = console or request.app.state.sessions.of(token_of(request))
     assert isinstance(console, Console)
+    return console
+
+
+def pin_console(request: Request) -> Console:
+    """Return the console of a request, which keeps it even after its user has logged out."""
+    console = request.scope[_PINNED] = console_of(request)
     return console
 
 

@@ -1,12 +1,13 @@
 """The filters of a job search in the console.
 
-A search sees a job as its page shows it, so hidden values never match.
+A search sees a job as its page shows it, so hidden values never match. A typed search has one
+reading, which does not depend on the job that it is compared with.
 """
 
 import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
-from typing import Annotated
+from typing import Annotated, Self
 
 import msgspec
 from attrs import frozen
@@ -14,7 +15,8 @@ from attrs import frozen
 from coord.protocol.model import KeyValue
 from coord.workers.formatting.redaction import redacted
 from coord.workers.jobs.fields.secret_patterns import HIDDEN, hide_secrets
-from coord.workers.jobs.lifecycle.error_kinds import kind_of
+from coord.workers.jobs.lifecycle.error_kinds import kind_of, last_failure
+from coord.workers.jobs.queries.error_details import is_waiting_for_retry, message_of
 from coord.workers.jobs.queries.status import JobStatus, worker_of
 from coord.workers.jobs.states import State
 
@@ -28,11 +30,10 @@ _CONDITION = re.compile(
       "[^"]*"                                    # other quoted text is no condition
     | (?<![^\s,;]) (?P<name>[^\W\d][\w.]*) \s*==?\s*
       (?: (?P<quote>["']) (?P<quoted>.*?) (?P=quote) (?![^\s,;])
-        | (?P<plain>.*?) (?= [\s,;]+ [^\W\d][\w.]* \s*= | $) )
+        | (?P<plain>.*?) (?= [\s,;]+ [^\W\d][\w.]* \s*= | (?<=\*) [\s,;] | $) )
     """,
     re.VERBOSE,
 )
-_SEPARATOR = re.compile(r"[\s,;]+")
 # Phones and word processors replace straight quotes, and differently in each language.
 _STRAIGHT_QUOTES = str.maketrans("\u201c\u201d\u201e\u2018\u2019\u201a", '"' * 3 + "'" * 3)
 # These may differ between a page and the store.
@@ -58,6 +59,8 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         since_unix_ms: it was enqueued at this time or later.
         until_unix_ms: it was enqueued at this time or earlier; 0 for no limit.
         error: the id of the group of its error, as in `/api/v1/errors`.
+        message: the line of its last error, as in `/api/v1/errors/ID/messages`.
+        retrying: it is waiting for its next attempt after a failure.
         until_revision: it has not changed since this revision, such as that of a count; 0 for all.
         argument: for each NAME=VALUE, an argument or a field within one has this name and this
             whole value, ignoring case. A final * in VALUE stands for any text.
@@ -76,11 +79,18 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     until_revision: int = 0
     argument: tuple[Argument, ...] = ()
     search: Annotated[str, msgspec.Meta(max_length=SEARCH_CHARS_MAX)] = ""
+    message: str = ""
+    retrying: bool = False
 
     def __post_init__(self) -> None:
         for name in ("name", "worker", "tag", "text", "error", "search"):
             text = getattr(self, name)
             msgspec.structs.force_setattr(self, name, text.strip() or text)
+
+    @property
+    def states(self) -> set[State]:
+        """The states in which a matching job can be."""
+        return set(self.state or State) & ({State.LATER} if self.retrying else set(State))
 
     @property
     def is_plain(self) -> bool:
@@ -90,23 +100,42 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @frozen
 class _Condition:
-    """NAME=VALUE, case-folded.
-
-    In `city=New York full`, the value may end after any word, and the rest is then text to find.
-    `readings` has each such pair of a value and a text, the shortest value first.
-    """
+    """NAME=VALUE, case-folded. With `is_prefix`, the value may continue with any text."""
 
     name: str
-    readings: tuple[tuple[str, str], ...]
+    value: str
+    is_prefix: bool = False
 
-    def find_texts(self, args: Mapping[str, object]) -> list[str]:
-        """Return the text of each reading whose value is among the redacted arguments."""
-        values = [value for path, value in _iter_values(args) if path.endswith(f".{self.name}")]
+    @classmethod
+    def parse(cls, name: str, value: str) -> Self:
+        """Return the condition for a typed value, in which a final * stands for any text."""
+        return cls(name, value.removesuffix("*"), value.endswith("*"))
+
+    @property
+    def words(self) -> str:
+        """The condition as a clause."""
+        return (
+            f"the argument {self.name} {'begins with' if self.is_prefix else 'is'} “{self.value}”"
+        )
+
+    def find_values(self, args: Mapping[str, object]) -> list[tuple[str, object]]:
+        """Return the path and the value of each redacted argument that meets the condition."""
         return [
-            text
-            for wanted, text in self.readings
-            if any(_is_wanted(value, wanted) for value in values)
+            (path, value)
+            for path, value in _iter_values(args)
+            if _casefold(path).endswith(f".{self.name}") and self._accepts(value)
         ]
+
+    def _accepts(self, value: object) -> bool:
+        """Compare a plain value. A number also matches with trailing zeros."""
+        text = _casefold(_plain_text(value))
+        if self.is_prefix:
+            return text.partition(HIDDEN)[0].startswith(self.value)
+        if HIDDEN in text:
+            return False
+        if isinstance(value, str):
+            return text == self.value
+        return _strip_zeros(text) == _strip_zeros(self.value)
 
     def compile_stored_patterns(self) -> tuple[re.Pattern[str], re.Pattern[str]]:
         """Return two patterns that the case-folded JSON of a job has if its arguments match.
@@ -114,8 +143,8 @@ class _Condition:
         The first is the name before the value or a list. The second is the value in either place.
         """
         key = re.escape(_REWRITTEN.split(self.name.rpartition(".")[2])[-1])
-        word, star, _ = _REWRITTEN.split(self.readings[0][0])[0].partition("*")
-        value = re.escape(_strip_zeros(word)) + ("" if star else r"\.?0*(?![0-9a-z])")
+        word = _strip_zeros(_REWRITTEN.split(self.value)[0])
+        value = re.escape(word) + ("" if self.is_prefix else r"\.?0*(?![0-9a-z])")
         return re.compile(rf'{key}":(?:"?{value}|\[)'), re.compile(rf'(?:{key}":|[\[,])"?{value}')
 
 
@@ -127,22 +156,25 @@ class JobFilter:
         self._defaults = cache(defaults)
         self._text = _fold(match.text) or match.text
         self._arguments = [
-            _Condition(name, ((value, ""),))
+            _Condition.parse(name, value)
             for name, _, value in (_casefold(text).partition("=") for text in match.argument)
         ]
         search = _fold(match.search)
-        self._conditions, self._phrases = _parse_search(search)
+        members = _parse_members(match.search)
+        self._conditions, self._phrases = (members, []) if members else _parse_search(search)
         if match.search and not self._conditions and not self._phrases:
             self._phrases = [f'"{match.search}"']  # punctuation alone must not match everything
-        # A pasted error may contain NAME=VALUE too. It may be cut off, but `id=4` is not `id=42`.
-        error = search.removesuffix("…").removesuffix("*") if self._conditions else ""
-        end = r"(?!\w)" if error == search else ""
-        self._pasted_error = re.compile(rf"(?<!\w){re.escape(error)}{end}") if error else None
+        # A pasted message may contain NAME=VALUE too. It may be cut off, but `id=4` is not `id=42`.
+        self._whole_text = search.removesuffix("…").removesuffix("*") if self._conditions else ""
+        end = r"(?!\w)" if self._whole_text == search else ""
+        self._pasted = None
+        if self._whole_text:
+            self._pasted = re.compile(rf"(?<!\w){re.escape(self._whole_text)}{end}")
         texts = [self._text, *self._phrases]
         self._key_end = None if any(map(_ID_PART.fullmatch, texts)) else -_ITEM_CHARS
         self._required_parts = _split_stored(self._text, match.name, match.tag, match.worker)
         self._phrase_parts = _split_stored(*self._phrases)
-        self._error_parts = _split_stored(error)
+        self._pasted_parts = _split_stored(self._whole_text)
         self._may_have_arguments = [self._make_prefilter(each) for each in self._arguments]
         self._may_meet_conditions = [self._make_prefilter(each) for each in self._conditions]
 
@@ -156,9 +188,26 @@ class JobFilter:
             and match.since_unix_ms <= status.created_unix_ms
             and (not match.until_unix_ms or status.created_unix_ms <= match.until_unix_ms)
             and (not match.until_revision or status.kv.mod_revision <= match.until_revision)
+            and (not match.retrying or is_waiting_for_retry(status))
             and (not match.error or _is_in_error_group(status, match.error))
-            and (not (match.text or match.argument or match.search) or self._has_content(status))
+            and (not match.message or bool(status.job and message_of(status.job) == match.message))
+            and (not self.searches_content or bool(self.find_matched_values(status)))
         )
+
+    @property
+    def searches_content(self) -> bool:
+        """Whether it has `text`, `argument` or `search`."""
+        return bool(self.match.text or self.match.argument or self.match.search)
+
+    @property
+    def reading(self) -> str:
+        """How `search` was understood, as a sentence; "" without one."""
+        clauses = [condition.words for condition in self._conditions]
+        clauses += (f"the job contains the text “{phrase}”" for phrase in self._phrases)
+        places = "an error or an argument" if self._phrases else "an error"
+        alternative = f", or {places} contains “{self._whole_text}”" if self._whole_text else ""
+        sentence = f"Matches if {' and '.join(clauses)}{alternative}, ignoring case."
+        return sentence.replace(_GAP, HIDDEN) if clauses else ""
 
     def may_match(self, kv: KeyValue) -> bool:
         """A cheap test on an undecoded job. It has false positives, but no false negatives."""
@@ -172,7 +221,7 @@ class JobFilter:
         for may_have in self._may_have_arguments:
             if not may_have(value, stored):
                 return False
-        if self._pasted_error and all(map(stored.__contains__, self._error_parts)):
+        if self._pasted and all(map(stored.__contains__, self._pasted_parts)):
             return True
         for may_meet in self._may_meet_conditions:
             if not may_meet(value, stored):
@@ -185,7 +234,7 @@ class JobFilter:
 
         @cache
         def is_met_by_default(function: str) -> bool:
-            return bool(condition.find_texts(redacted(self._defaults(function), full=True)))
+            return bool(condition.find_values(redacted(self._defaults(function), full=True)))
 
         def may_meet(value: str, stored: str) -> bool:
             if find_name(stored) and find_value(stored):
@@ -195,30 +244,63 @@ class JobFilter:
 
         return may_meet
 
-    def _has_content(self, status: JobStatus) -> bool:
-        """Whether a job matches `text`, `argument` and `search`."""
+    def find_matched_values(self, status: JobStatus) -> list[str]:
+        """Return the parts of a job that match `text`, `argument` and `search`; [] for no match."""
         given_args = redacted(status.args or {}, full=True)
         args = given_args
         if status.args is not None and (self._arguments or self._conditions):
             args = redacted(self._defaults(status.name), full=True) | given_args
-        errors = cache(lambda: _fold("\n".join(map(hide_secrets, _iter_error_lines(status)))))
+        errors = cache(lambda: [*map(hide_secrets, _iter_error_lines(status))])
 
-        def contains(text: str) -> bool:
-            if not text:
-                return True
+        def find_in_values(is_wanted: Callable[[str], object]) -> list[str]:
+            values = _iter_values(given_args)
+            return [_pair(*pair) for pair in values if is_wanted(_fold(_plain_text(pair[1])))]
+
+        def find_in_errors(is_wanted: Callable[[str], object]) -> list[str]:
+            if not is_wanted(_fold("\n".join(errors()))):
+                return []
+            lines = (line.strip() for line in reversed(errors()) if is_wanted(_fold(line)))
+            return [f"error {next(lines, 'on several lines')}"]
+
+        def find_text(text: str) -> list[str]:
+            def has_text(folded: str) -> bool:
+                return text in folded
+
             # All IDs have many digits in common, so a number matches none.
-            place = str(status.id) if _ID_PART.fullmatch(text) else status.id.queue
-            shown_args = msgspec.json.encode(given_args).decode() if given_args else ""
-            fields = (place, status.name, *status.tags, shown_args)
-            return any(text in _fold(field) for field in fields) or text in errors()
+            place = ("ID", status.id) if _ID_PART.fullmatch(text) else ("queue", status.id.queue)
+            names = (place, ("function", status.name), *(("tag", tag) for tag in status.tags))
+            return (
+                find_in_values(has_text)
+                or [f"{label} {name}" for label, name in names if text in _fold(name)]
+                or find_in_errors(has_text)
+                or _find_in_json(given_args, text)
+            )
 
-        if not contains(self._text) or not all(each.find_texts(args) for each in self._arguments):
-            return False
-        if all(any(map(contains, each.find_texts(args))) for each in self._conditions) and all(
-            map(contains, self._phrases)
-        ):
-            return True
-        return bool(self._pasted_error and self._pasted_error.search(errors()))
+        def find_all(conditions: list[_Condition], texts: list[str]) -> list[list[str]]:
+            values = ([_pair(*pair) for pair in each.find_values(args)] for each in conditions)
+            return [*values, *map(find_text, filter(None, texts))]
+
+        required = find_all(self._arguments, [self._text])
+        typed = find_all(self._conditions, self._phrases)
+        if not all(typed) and (pasted := self._pasted):
+            in_values = find_in_values(pasted.search) if self._phrases else []
+            typed = [in_values or find_in_errors(pasted.search)]
+        return [found[0] for found in (*required, *typed)] if all(required) and all(typed) else []
+
+
+def _find_in_json(args: Mapping[str, object], text: str) -> list[str]:
+    """Find a folded text in the arguments as JSON, compact or indented as on a job's page."""
+    compact = msgspec.json.encode(args).decode() if args else ""
+    is_found = compact and (text in _fold(compact) or text in _fold(msgspec.json.format(compact)))
+    return [f"arguments {compact}"] if is_found else []
+
+
+def _pair(path: str, value: object) -> str:
+    return f"{path.removeprefix('.')}={_plain_text(value)}"
+
+
+def _plain_text(value: object) -> str:
+    return value if isinstance(value, str) else msgspec.json.encode(value).decode()
 
 
 def _casefold(text: str) -> str:
@@ -231,6 +313,19 @@ def _fold(text: str) -> str:
     return " ".join(_casefold(text).replace(HIDDEN, _GAP).split())
 
 
+def _parse_members(search: str) -> list[_Condition]:
+    """Return the conditions in lines from a job's page, such as `"customer": 42`; else []."""
+    try:
+        members = msgspec.json.decode(f"{{{search.removesuffix(',')}}}")
+    except msgspec.DecodeError, RecursionError:
+        return []
+    return [
+        _Condition(_casefold(path.removeprefix(".")), _casefold(text))
+        for path, value in _iter_values(members)
+        if HIDDEN not in (text := _plain_text(value))
+    ]
+
+
 def _parse_search(search: str) -> tuple[list[_Condition], list[str]]:
     """Split a folded search into its conditions and the phrases between them."""
     conditions = []
@@ -241,16 +336,8 @@ def _parse_search(search: str) -> tuple[list[_Condition], list[str]]:
             continue
         phrases.append(_unquote(search[position : found.start()]))
         position = found.end()
-        if found["quote"]:
-            readings = [(found["quoted"], "")]
-        else:
-            plain = found["plain"].rstrip(" ,;")
-            readings = [
-                (plain[: gap.start()], _unquote(plain[gap.end() :]))
-                for gap in _SEPARATOR.finditer(plain)
-            ]
-            readings.append((plain, ""))
-        conditions.append(_Condition(found["name"], tuple(readings)))
+        value = found["quoted"] if found["quote"] else found["plain"].rstrip(" ,;")
+        conditions.append(_Condition.parse(found["name"], value))
     phrases.append(_unquote(search[position:].removesuffix("…")))
     return conditions, list(filter(None, phrases))
 
@@ -268,23 +355,13 @@ def _split_stored(*texts: str) -> list[str]:
     return sorted(parts, key=len, reverse=True)
 
 
-def _is_wanted(value: object, wanted: str) -> bool:
-    """Compare a plain value with case-folded text. A number also matches with trailing zeros."""
-    text = _casefold(value if isinstance(value, str) else msgspec.json.encode(value).decode())
-    if wanted.endswith("*"):
-        return text.partition(HIDDEN)[0].startswith(wanted[:-1])
-    if HIDDEN in text:
-        return False
-    return text == wanted if isinstance(value, str) else _strip_zeros(text) == _strip_zeros(wanted)
-
-
 def _strip_zeros(text: str) -> str:
     """Return "3.9" for "3.90", and "15" for "15.0". Text that is no decimal number is unchanged."""
     return text.rstrip("0").removesuffix(".") if _DECIMAL.fullmatch(text) else text
 
 
 def _iter_values(value: object, path: str = "") -> Iterator[tuple[str, object]]:
-    """Yield each plain value with its case-folded path, such as ".order.customer"."""
+    """Yield each plain value with its path, such as ".order.customer"."""
     if isinstance(value, dict):
         for name, member in value.items():
             yield from _iter_values(member, f"{path}.{name}")
@@ -292,15 +369,18 @@ def _iter_values(value: object, path: str = "") -> Iterator[tuple[str, object]]:
         for element in value:
             yield from _iter_values(element, path)
     else:
-        yield _casefold(path), value
+        yield path, value
 
 
 def _iter_error_lines(status: JobStatus) -> Iterator[str]:
     record = status.job or status.ending
-    for failure in (*(record.history if record else ()), status.ending):
+    failed_step = status.job.failed_step if status.job else None
+    for failure in (*(record.history if record else ()), failed_step, status.ending):
         yield from failure.cause.splitlines() if failure else ()
 
 
 def _is_in_error_group(status: JobStatus, group_id: str) -> bool:
     job = status.job
-    return bool(job and job.history and f"{status.id.queue}:{kind_of(job).hash}" == group_id)
+    return bool(
+        job and last_failure(job).cause and f"{status.id.queue}:{kind_of(job).hash}" == group_id
+    )

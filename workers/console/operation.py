@@ -18,7 +18,8 @@ from starlette.responses import Response
 
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.workers.actions.plan import Plan, apply_confirmed
-from coord.workers.console.console import console_of, writing_through
+from coord.workers.console.bulk_actions import BulkAction
+from coord.workers.console.console import console_of, pin_console, writing_through
 from coord.workers.console.request_guard import TOKEN_HEADER
 from coord.workers.console.responses import (
     ShownPlan,
@@ -59,8 +60,17 @@ class Parameter:
     is_required: bool
 
 
+_Title = Annotated[
+    str,
+    msgspec.Meta(
+        max_length=200,
+        description="With `expect`: the console changes the remaining pages by itself, and lists "
+        "its progress under this title in `/bulk/actions`.",
+    ),
+]
 _PREVIEW = Parameter("preview", "query", bool, False)
 _EXPECT = Parameter("expect", "query", Annotated[str, msgspec.Meta(max_length=128)], False)
+_BACKGROUND = Parameter("background", "query", _Title, False)
 
 
 @frozen
@@ -76,6 +86,7 @@ class Operation:
     verbatim: bool = False
     planner: Callable[..., Awaitable[Plan]] | None = None
     only_reads: bool = False
+    is_paged: bool = False
 
     @cached_property
     def types(self) -> dict[str, Any]:
@@ -104,7 +115,7 @@ class Operation:
         query_parameters = (
             Parameter(query_field.name, "query", query_field.type, False) for query_field in fields
         )
-        return [*self.parameters.values(), *query_parameters]
+        return [*self.parameters.values(), *query_parameters, *[_BACKGROUND] * self.is_paged]
 
     async def respond(self, request: Request) -> Response:
         """Handle a request: 400 if it violates the description, 422 if coord rejects its values."""
@@ -112,6 +123,7 @@ class Operation:
             arguments = await self._parse_arguments(request)
             is_preview = bool(_read_parameter(request, _PREVIEW))
             token = _read_parameter(request, _EXPECT)
+            title = _read_parameter(request, _BACKGROUND)
         except Misuse as error:
             is_large = error.code is ErrorCode.REQUEST_TOO_LARGE
             return failure_response(error, 413 if is_large else 400)
@@ -119,7 +131,10 @@ class Operation:
             activity = console_of(request).jobs.activity
             is_page = TOKEN_HEADER in request.headers
             async with activity.acting("console") if is_page else nullcontext():
-                answer = await self._answer(request, arguments, is_preview, token)
+                if title and token and not is_preview:
+                    answer = await self._start(request, arguments, BulkAction(token, title))
+                else:
+                    answer = await self._answer(request, arguments, is_preview, token)
         except CoordError as error:
             status = status_of(error)
             return failure_response(error, 422 if status == 400 else status)
@@ -127,6 +142,18 @@ class Operation:
             return answer
         is_verbatim = self.verbatim and not (is_page or is_preview)
         return json_response(answer) if is_verbatim else page_response(answer)
+
+    async def _start(self, request: Request, arguments: dict[str, Any], action: BulkAction) -> Any:
+        """Answer a confirmation with its first page, and change the others in the background."""
+        console = pin_console(request)
+        body = arguments["body"]
+
+        async def change(after: str) -> Any:
+            page_body = msgspec.structs.replace(body, after=after)
+            return await self._answer(request, arguments | {"body": page_body}, False, action.token)
+
+        actions = request.app.state.sessions.bulk_actions
+        return await actions.start(console.jobs.job_space, console.user, action, change, body.after)
 
     async def _answer(
         self, request: Request, arguments: dict[str, Any], is_preview: bool, token: str | None
@@ -187,6 +214,7 @@ def operation(
     verbatim: bool = False,
     plan: Callable[..., Awaitable[Plan]] | None = None,
     only_reads: bool = False,
+    is_paged: bool = False,
 ) -> Callable[[Handler], Operation]:
     """Make a function an operation under `/api/v1`. Its docstring is published.
 
@@ -203,6 +231,7 @@ def operation(
             function's arguments and the `revision` of a confirmed search. If the function has a
             parameter `plan`, a confirmation passes the plan to it.
         only_reads: the operation is a POST that changes nothing, and so needs no plan.
+        is_paged: the body has `after`, and the response is `ChangedJobs`; see `bulk_actions`.
     """
     method, path = route.split()
     return lambda handler: Operation(
@@ -215,6 +244,7 @@ def operation(
         verbatim=verbatim,
         planner=plan,
         only_reads=only_reads,
+        is_paged=is_paged,
     )
 
 

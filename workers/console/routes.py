@@ -11,6 +11,7 @@ from starlette.routing import Match, Route
 from coord.workers.console.api import (
     activity,
     builds,
+    bulk_actions,
     calendar,
     celery,
     coordination,
@@ -45,7 +46,7 @@ from coord.workers.console.responses import error_response, get
 _RESOURCES = (
     enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, schedule_actions, runs,
     calendar, gates, queues, celery, workers, statistics, overview, activity, live, coordination,
-    session, sheets, problems, builds, settings, readiness, signal_waits,
+    session, sheets, problems, builds, settings, readiness, signal_waits, bulk_actions,
 )  # fmt: skip
 
 

@@ -21,6 +21,7 @@ from attrs import define
 from coord.auth.tokens import Token
 from coord.client.client import Client
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, Unavailable
+from coord.workers.console.bulk_actions import BulkActions
 from coord.workers.console.console import Console
 from coord.workers.jobs.interfaces import user_of
 from coord.workers.jobs.store import JobStore
@@ -82,6 +83,7 @@ class Sessions:
         self._pending_logins = 0
         self._login_slots = asyncio.Semaphore(LOG_INS_MAX)
         self._closing: set[asyncio.Task[None]] = set()
+        self.bulk_actions = BulkActions()
         self.anonymous: Console
         """The console for requests without a session."""
 
@@ -92,11 +94,12 @@ class Sessions:
 
     async def __aexit__(self, *_: object) -> None:
         self.stop()
-        await asyncio.gather(*self._closing)
+        await asyncio.gather(*self._closing, self.bulk_actions.wait(self.anonymous.jobs.job_space))
         await self._connection.aclose()
 
     def stop(self) -> None:
-        """Close this console's sessions, and end the live updates of all pages."""
+        """Close this console's sessions, and end all bulk actions and live updates."""
+        self.bulk_actions.stop()
         for bearer in list(self._bearers):
             self._retire(bearer)
         for token in list(self._sessions):
@@ -280,9 +283,15 @@ class Sessions:
         if session.timeout is not None:
             session.timeout.cancel()
         session.console.stop()
-        closing = asyncio.create_task(session.connection.aclose(), name="console log-out")
+        closing = asyncio.create_task(self._disconnect(session), name="console log-out")
         self._closing.add(closing)
         closing.add_done_callback(self._closing.discard)
+
+    async def _disconnect(self, session: _Session) -> None:
+        """Close the connection of an ended session, once its bulk actions have finished."""
+        async with session.connection:
+            await self.bulk_actions.wait(session.console.jobs.job_space)
+            session.console.stop()  # they may have started a watch again
 
     def _check_timeout(self, token: str) -> None:
         """End a session if it has expired, or else schedule the next check."""

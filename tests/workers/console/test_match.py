@@ -1,5 +1,6 @@
 """What a search finds, and that its quick test on stored jobs loses nothing."""
 
+import json
 import random
 
 import pytest
@@ -41,8 +42,9 @@ JOBS = [
         ("customer=42", "plain"),
         (" Customer = 42 ", "plain"),
         ("customer=42*", "plain nested"),
-        ("customer=43 disk full", "american"),
-        ('customer=43 "disk full"', "american"),
+        ("customer=43 disk full", ""),
+        ('customer="43" disk full', "american"),
+        ("customer=43* disk full", "american"),
         ("disk full customer=43", "american"),
         ("customer=42 disk full", ""),
         ("customer=42, region=eu", "plain"),
@@ -50,7 +52,7 @@ JOBS = [
         ('region="us" disk', "american"),
         ("region=eu", "plain"),
         ("city=New York customer=420", "nested"),
-        ("city=New York nested", "nested"),
+        ('city="New York" nested', "nested"),
         ("city=New", ""),
         ("SMTPError: failed with status=421, try later in a minute", "bounced"),
         ("failed with status=421, tr…", "bounced"),
@@ -91,6 +93,32 @@ def test_curly_and_straight_quotes_find_each_other(search, names):
     ]
     wanted = JobFilter(Match(search=search))
     assert [job.name for job in jobs if wanted.may_match(job.kv) and wanted(job)] == names.split()
+
+
+def test_a_value_with_spaces_has_one_reading():
+    jobs = [stored("export", {"name": name}) for name in ("ACME Export", "Acme")]
+    wanted = JobFilter(Match(search="name=ACME Export"))
+    assert [*map(wanted.find_matched_values, jobs)] == [["name=ACME Export"], []]
+    assert wanted.reading.startswith("Matches if the argument name is “acme export”, or an error")
+
+
+@pytest.mark.parametrize(
+    "value",
+    ['The "Best" Shop', "C:\\temp\\x", "two\nlines", "Sale x=5 today", "5*", 4321, 2.5, None],
+)
+def test_text_that_is_copied_from_the_page_of_a_job_finds_it(value):
+    args = {"order": {"customer": value, "items": [1, 2]}, "to": "ann"}
+    job = stored("send", args)
+    other = stored("send", args | {"order": {"customer": f"{value}0", "items": [1, 2]}})
+    page = json.dumps(args, indent=2)
+    lines = page.splitlines()
+    member = lines[2].strip()
+    parts = [value if isinstance(value, str) else json.dumps(value), json.dumps(value)]
+    for search in (*parts, member, member.rstrip(","), " ".join(lines[1:-1]), page):
+        wanted = JobFilter(Match(search=search))
+        assert wanted.may_match(job.kv), search
+        assert wanted(job), search
+    assert not JobFilter(Match(search=member))(other)
 
 
 def test_a_filter_is_trimmed_but_a_blank_one_does_not_match_everything():

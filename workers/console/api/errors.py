@@ -1,5 +1,7 @@
 """Routes that group dead and retrying jobs by error, and retry or discard a group."""
 
+from typing import Literal
+
 import msgspec
 from starlette.requests import Request
 
@@ -23,6 +25,7 @@ from coord.workers.jobs.queries.error_groups import (
     with_messages,
 )
 from coord.workers.jobs.queries.lookup import find
+from coord.workers.jobs.states import State
 
 BARS = 24
 _MINUTE_MS = 60_000
@@ -61,11 +64,13 @@ class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         until_unix_ms: only those that had failed by then; 0 for all.
+        message: only those whose last error has this line, as in `messages`; "" for all.
         after: the `after` value of the previous response, to continue from there.
     """
 
     until_unix_ms: int = 0
     after: str = ""
+    message: str = ""
 
 
 @operation("GET /errors")
@@ -113,9 +118,16 @@ async def list_errors(
 
 
 @operation("GET /errors/{id}/messages")
-async def list_messages(request: Request, id: str, until_unix_ms: int = 0) -> dict[str, int]:
-    """Count the error messages of a group's first 256 dead jobs, the most frequent first."""
-    return await count_messages(console_of(request).jobs.job_space, id, max(until_unix_ms, 0))
+async def list_messages(
+    request: Request, id: str, until_unix_ms: int = 0, state: Literal["dead", "later"] | None = None
+) -> dict[str, int]:
+    """Count the error messages of a group's jobs, the most frequent first.
+
+    This reads the first 256 dead jobs and the first 256 retrying ones, or only those in `state`.
+    """
+    states = [State(state)] if state else [State.DEAD, State.LATER]
+    job_space = console_of(request).jobs.job_space
+    return await count_messages(job_space, id, states, max(until_unix_ms, 0))
 
 
 @operation("GET /jobs/{id}/cause")
@@ -135,7 +147,8 @@ def _define_group_operation(route_verb: str, verb: Action) -> Operation:
     def select(request: Request, group_id: str, body: GroupBody) -> ErrorGroupJobs:
         console = console_of(request)
         action = JobAction(verb, console.user, only_dead=True)
-        return ErrorGroupJobs(console.jobs.job_space, action, group_id, max(body.until_unix_ms, 0))
+        until_unix_ms = max(body.until_unix_ms, 0)
+        return ErrorGroupJobs(console.jobs.job_space, action, group_id, until_unix_ms, body.message)
 
     async def make_plan(request: Request, id: str, body: GroupBody, revision: int) -> Plan:
         return await select(request, id, body).plan(revision)
@@ -150,7 +163,7 @@ def _define_group_operation(route_verb: str, verb: Action) -> Operation:
         return await change_jobs(console_of(request).jobs, group.action, ids, after)
 
     route = f"POST /errors/{{id}}/{route_verb}"
-    return operation(route, name=f"{route_verb}_group", plan=make_plan)(change)
+    return operation(route, name=f"{route_verb}_group", plan=make_plan, is_paged=True)(change)
 
 
 retry_group = _define_group_operation("retry", "retry")

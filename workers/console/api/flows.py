@@ -153,9 +153,9 @@ async def _plan_signal(request: Request, id: Id, body: JobSignal) -> Plan:
     return await plan_signal(job_space, JobId.parse(id), body.name, body.value, body.wait)
 
 
-async def _plan_wake(request: Request, id: Id) -> Plan:
+async def _plan_wake(request: Request, id: Id, revision: int) -> Plan:
     job_space = console_of(request).jobs.job_space
-    return await plan_for_ids(job_space, JobAction("wake"), [JobId.parse(id)])
+    return await plan_for_ids(job_space, JobAction("wake"), [JobId.parse(id)], revision)
 
 
 async def _plan_redo(request: Request, id: Id, body: StepBody) -> Plan:

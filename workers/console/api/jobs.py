@@ -51,6 +51,7 @@ from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.operations.purge import CHUNK_JOBS, must_end_newest_first
+from coord.workers.jobs.queries.error_details import is_waiting_for_retry, message_of
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.lookup import find, find_all, find_surely
 from coord.workers.jobs.queries.newest import SearchPage, search_newest
@@ -71,6 +72,7 @@ COUNT_JOBS = 2_000  # searched in one request to count jobs
 ACT_JOBS = 256  # matching jobs that one request changes
 IDS_MAX = 1_000
 ERROR_LINE_CHARS_MAX = 500
+MATCH_CHARS_MAX = 200
 _NOT_FILTERS = ("after", "limit", "order", "by_function")
 _REPEATED = ("queue", "state", "argument")
 _ACTIONS_THAT_END_JOBS = ("cancel", "delete")
@@ -82,6 +84,7 @@ class ListedJob(JobRow):
     """A job in the console's list."""
 
     is_suspended: NotRequired[bool]
+    is_retrying: NotRequired[bool]
     cancel_reason: NotRequired[str]
 
 
@@ -89,13 +92,14 @@ class JobPage(msgspec.Struct):
     """A page of jobs. It may be short; the list ends when `after` is empty.
 
     With `order`, `searched` is the number of jobs that this request has looked at, and `left` that
-    of the older ones.
+    of the older ones. `reading` says how `search` was understood.
     """
 
     jobs: list[ListedJob]
     after: str
     searched: int | msgspec.UnsetType = msgspec.UNSET
     left: int | msgspec.UnsetType = msgspec.UNSET
+    reading: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class JobCount(msgspec.Struct):
@@ -213,12 +217,13 @@ async def list_jobs(
     """Return a page of the matching jobs, sorted by queue and state, or newest first."""
     console = console_of(request)
     wanted = await make_filter(request, _parse_match(request))
+    reading = wanted.reading or msgspec.UNSET
     if order:
         newest_page = await _search_newest_first(console, wanted, limit, after)
         rows = await _build_rows(console, Page(newest_page.jobs, newest_page.after))
-        return JobPage(rows, newest_page.after, newest_page.searched, newest_page.left)
+        return JobPage(rows, newest_page.after, newest_page.searched, newest_page.left, reading)
     page = await _search(console, wanted, frozenset(State), limit, after)
-    return JobPage(await _build_rows(console, page), page.after)
+    return JobPage(await _build_rows(console, page), page.after, reading=reading)
 
 
 @operation("GET /bulk/jobs/count", query=Match)
@@ -363,27 +368,30 @@ def _define_bulk_operation(verb: Action) -> Operation:
     async def make_plan(request: Request, body: JobsToChange, revision: int) -> Plan:
         action, ids = await parse(request, body)
         if body.match is None:
-            return await plan_for_ids(console_of(request).jobs.job_space, action, ids)
+            return await plan_for_ids(console_of(request).jobs.job_space, action, ids, revision)
         return await _plan_for_match(request, action, body.match, revision)
 
     async def change(request: Request, body: JobsToChange, plan: Plan | None = None) -> ChangedJobs:
         """Change many jobs; return how many, the refused ones, and where to continue."""
         console = console_of(request)
+        job_space = console.jobs.job_space
         action, ids = await parse(request, body)
         after = ""
         if body.match is not None:
-            match = _limit_to_revision(body.match, plan.revision) if plan else body.match
-            wanted = await make_filter(request, match)
+            wanted = await make_filter(request, body.match)
             page = await _find_jobs_to_change(console, wanted, verb, body.after)
-            ids = [status.id for status in page.jobs]
+            revision = plan.revision if plan else 0
+            ids = [job.id for job in await action.keep_counted(job_space, page.jobs, revision)]
             after = page.after
         elif plan:
             ids = plan.prepared.ids
         if body.dry_run:
-            return await _rehearse_changes(console.jobs.job_space, action, ids, after)
+            return await _rehearse_changes(job_space, action, ids, after)
         return await change_jobs(console.jobs, action, ids, after)
 
-    return operation(f"POST /bulk/jobs/{verb}", name=f"{verb}_jobs", plan=make_plan)(change)
+    return operation(f"POST /bulk/jobs/{verb}", name=f"{verb}_jobs", plan=make_plan, is_paged=True)(
+        change
+    )
 
 
 retry_jobs, cancel_jobs, delete_jobs, wake_jobs = map(_define_bulk_operation, get_args(Action))
@@ -401,13 +409,19 @@ async def _rehearse_changes(
 async def _plan_for_match(request: Request, action: JobAction, match: Match, revision: int) -> Plan:
     """Plan an action on all jobs that match. Its first rows show the filters."""
     console = console_of(request)
+    job_space = console.jobs.job_space
+    wanted = await make_filter(request, match)
 
     async def find_page(after: str, until_revision: int) -> tuple[Sequence[JobStatus], str]:
-        wanted = await make_filter(request, _limit_to_revision(match, until_revision))
         page = await _search(console, wanted, APPLIES[action.verb], COUNT_JOBS, after)
-        return page.jobs, page.after
+        return await action.keep_counted(job_space, page.jobs, until_revision), page.after
 
-    plan = await plan_for_search(console.jobs.job_space, action, find_page, match, revision)
+    def describe_match(status: JobStatus) -> str:
+        text = ", ".join(wanted.find_matched_values(status))
+        return text if len(text) <= MATCH_CHARS_MAX else f"{text[:MATCH_CHARS_MAX]}…"
+
+    describe = describe_match if wanted.searches_content else None
+    plan = await plan_for_search(job_space, action, find_page, match, revision, describe)
     filters = {
         "Search": f"“{match.search or match.text}”" if match.search or match.text else "",
         "Argument": ", ".join(match.argument),
@@ -415,18 +429,14 @@ async def _plan_for_match(request: Request, action: JobAction, match: Match, rev
         "Function": match.name,
         "Tag": match.tag,
         "Worker": match.worker,
-        "Error": match.error and "the selected kind",
+        "Error": match.message or (match.error and "the selected kind"),
+        "State": "retrying" if match.retrying else "",
         "Enqueued since": when(match.since_unix_ms) if match.since_unix_ms else "",
         "Enqueued until": when(match.until_unix_ms) if match.until_unix_ms else "",
     }
     rows = [Change(label, None, text) for label, text in filters.items() if text]
-    return evolve(plan, rows=[*rows, *plan.rows])
-
-
-def _limit_to_revision(match: Match, revision: int) -> Match:
-    return msgspec.structs.replace(
-        match, until_revision=min(match.until_revision or revision, revision)
-    )
+    notes = [wanted.reading, *plan.notes] if wanted.reading else plan.notes
+    return evolve(plan, rows=[*rows, *plan.rows], notes=notes)
 
 
 async def _find_jobs_to_change(
@@ -444,7 +454,7 @@ async def _find_jobs_to_change(
     leading_page = await search_newest(
         job_space=console.jobs.job_space,
         queues=set(match.queue or await console.jobs.queues()),
-        states={State.LATER, State.PARKED} & set(match.state or State),
+        states={State.LATER, State.PARKED} & match.states,
         wanted=lambda status: must_end_newest_first(status) and wanted(status),
         may_match=wanted.may_match,
         limit=ACT_JOBS - 1,  # leave room for at least one of the other jobs
@@ -480,7 +490,7 @@ async def _search_newest_first(
     """Search all queues, newest jobs first. A complete job ID is looked up directly."""
     job_space = console.jobs.job_space
     match = wanted.match
-    states = set(match.state or State)
+    states = match.states
     text = match.search or match.text
     if match in (Match(text=text), Match(search=text)) and not after:
         with suppress(UnknownJob):  # the text is not a job ID
@@ -512,7 +522,7 @@ async def _search(
     """Return a page of the matching jobs in `allowed_states`, sorted by queue and state."""
     match = wanted.match
     queues = sorted(match.queue or await console.jobs.queues())
-    states = allowed_states & set(match.state) if match.state else allowed_states
+    states = allowed_states & match.states
     return await search(
         job_space=console.jobs.job_space,
         queues=queues,
@@ -543,6 +553,9 @@ async def _build_rows(console: Console, page: Page) -> list[ListedJob]:
         row = cast("ListedJob", job_row(status))
         if status.id in suspended:
             row["is_suspended"] = True
+        elif status.job and is_waiting_for_retry(status):
+            row["is_retrying"] = True
+            row["why"] = message_of(status.job)
         if status.state is State.RUNNING:
             row["duration_ms"] = running_ms.get(status.id)
             if status.cancel_reason is not None:
@@ -583,7 +596,7 @@ async def _load_full_statuses(console: Console, page: Page) -> list[JobStatus]:
 
 async def make_filter(request: Request, match: Match) -> JobFilter:
     """Parse a search. An argument that a job omits has the default of its function's schema."""
-    if not match.argument and "=" not in match.search:
+    if not match.argument and not {"=", ":"} & set(match.search):
         return JobFilter(match)
     catalog = (await console_of(request).registry.read()).catalog(request.app.state.application)
     return JobFilter(match, catalog.defaults)

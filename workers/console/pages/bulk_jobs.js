@@ -22,7 +22,7 @@ export const searchReport =
       refused.length > 0 && `${formatNumber(refused.length)} rejected (${refused[0].error})`,
       done < count &&
         !refused.length &&
-        `${formatNumber(count - done)} skipped because they changed after they were counted`,
+        `${formatNumber(count - done)} skipped because they started or changed after they were counted`,
       warnings[0],
     ].filter(Boolean);
     notify(`${verb}: ${parts.join(", ")}`, parts.length > 1 ? "bad" : "good");

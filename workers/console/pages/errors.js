@@ -7,7 +7,7 @@ import { emptyText, foldedLine, link, notify, pageHeader, relativeTime, table } 
 import { formatNumber, hasVariants, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { coloured } from "./terminal_text.js";
-import { searchReport } from "./bulk_jobs.js";
+import { groupButton, jobsLink, readMessages } from "./error_causes.js";
 import { DECISIONS } from "./journal.js";
 import { planButton } from "./plan_dialog.js";
 import { unsentLink } from "./schedule_parts.js";
@@ -92,42 +92,34 @@ function suspendedLine(group, { refresh }) {
 
 /** @param {Loaded<typeof load>["groups"][number]} group */
 function errorLine(group, times, unsent, { refresh, draw }) {
-  const jobs = (state, text) =>
-    link(`/jobs?${new URLSearchParams({ queue: group.queue, state, error: group.id })}`, text);
-  const readMessages = () => get(`/api/v1/errors/${group.id}/messages?until_unix_ms=${group.last_unix_ms}`);
+  const jobs = (state, text) => jobsLink(group, state, text);
   const these = group.dead === 1 ? "this one" : `these ${formatNumber(group.dead)}`;
-  const button = (label, verb, action, rights) =>
-    planButton(
-      label,
-      `/api/v1/errors/${group.id}/${action}`,
-      {},
-      { subject: group.name, done: searchReport(verb), onDone: refresh, queue: group.queue, rights },
-    );
-  const act = (verb, action, rights) => button(`${verb} ${these}`, verb, action, rights);
-  const wake = button(`Run ${plural(group.retrying, "retrying job")} now`, "Run now", "wake", "/api/v1/jobs/wake");
+  const act = (verb, action) => groupButton(`${verb} ${these}`, group, action, refresh);
+  const wake = groupButton(`Run ${plural(group.retrying, "retrying job")} now`, group, "wake", refresh);
   const readSample = async () => {
-    const [found, messages] = await Promise.all([
+    const [found, dead, later] = await Promise.all([
       get(`/api/v1/jobs/${group.sample}/cause`).catch((error) => ({ cause: error.message })),
-      hasVariants(group) ? readMessages().catch(() => ({})) : {},
+      ...["dead", "later"].map((state) => (hasVariants(group) ? readMessages(group, state) : [])),
     ]);
     causes.set(group.id, {
       job: group.sample,
       failedAt: group.last_unix_ms,
       dead: group.dead,
+      retrying: group.retrying,
       cause: found.cause || "This job has changed in the meantime.",
-      messages,
+      messages: { dead, later },
     });
     draw();
   };
   const ontoggle = (event) => (event.currentTarget.open ? readSample() : causes.delete(group.id));
   const sample = causes.get(group.id);
   // New failures do not replace a traceback that somebody is reading, but its job may be gone after a retry.
-  if (sample && group.dead < sample.dead) {
-    sample.dead = group.dead;
+  if (sample && (group.dead < sample.dead || group.retrying < sample.retrying / 2)) {
+    Object.assign(sample, { dead: group.dead, retrying: group.retrying });
     readSample();
   }
   const [main, ...others] = [
-    group.dead > 0 && (unsent ? unsentLink([unsent]) : act("Retry", "retry", "/api/v1/jobs/retry")),
+    group.dead > 0 && (unsent ? unsentLink([unsent]) : act("Retry", "retry")),
     group.retrying > 0 && wake,
   ].filter(Boolean);
   const line = foldedLine(
@@ -163,7 +155,10 @@ function errorLine(group, times, unsent, { refresh, draw }) {
         sample ? h("pre", { tabindex: 0 }, coloured(sample.cause)) : h("p", { class: "quiet" }, "Loading…"),
         hasVariants(group) && [
           h("p", { class: "quiet" }, "Numbers, paths and quoted names can differ between these jobs."),
-          sample && messageList(sample.messages, group.dead),
+          sample &&
+            Object.entries(sample.messages).map(([state, counts]) =>
+              messageList(group, state, counts, !unsent, () => Promise.all([refresh(), readSample()])),
+            ),
         ],
       ),
       countChart("Jobs by the time of their last failure", times, group.counts),
@@ -173,21 +168,30 @@ function errorLine(group, times, unsent, { refresh, draw }) {
       { class: "acts" },
       link(`/jobs/${sample?.job ?? group.sample}`, "Show this job"),
       others,
-      group.dead > 0 && act("Delete", "discard", "/api/v1/jobs/delete"),
+      group.dead > 0 && act("Delete", "discard"),
     ),
   );
   line.querySelector("details").ontoggle = ontoggle;
   return line;
 }
 
-/** The messages of `total` dead jobs, from the counts for some or all of them. */
-function messageList(messages, total) {
-  const counts = Object.entries(messages)
-    .sort((a, b) => b[1] - a[1])
-    .slice(0, MESSAGES_SHOWN);
+/** The messages of a group's jobs in one state, from the counts for some or all of them. */
+function messageList(group, state, messages, mayRetry, onDone) {
+  const counts = messages.slice(0, MESSAGES_SHOWN);
+  const [total, word] = state === "dead" ? [group.dead, "dead"] : [group.retrying, "retrying"];
   const rest = counts.reduce((left, [, count]) => left - count, total);
-  const item = ([text, count]) => h("li", null, h("strong", null, formatNumber(count)), " ", h("bdi", null, text));
-  return h("ul", { class: "counts" }, counts.map(item), rest > 0 && item(["others", rest]));
+  const button = (text) =>
+    state === "dead"
+      ? mayRetry && groupButton("Retry these", group, "retry", onDone, text)
+      : groupButton("Run these now", group, "wake", onDone, text);
+  const item = (count, ...text) =>
+    h("li", null, h("strong", null, `${formatNumber(count)} ${word}`), " ", h("span", { class: "acts" }, text));
+  return h(
+    "ul",
+    { class: "counts" },
+    counts.map(([text, count]) => item(count, jobsLink(group, state, h("bdi", null, text), text), button(text))),
+    rest > 0 && item(rest, "with other messages, or not examined"),
+  );
 }
 
 /** The groups in short, for the page of a function or a queue. */

@@ -23,6 +23,7 @@ export function matchOf(wanted) {
   for (const name of new Set(wanted.keys()))
     if (["state", "queue", "argument"].includes(name)) match[name] = wanted.getAll(name);
     else if (name.endsWith("_unix_ms")) match[name] = Number(wanted.get(name));
+    else if (name === "retrying") match[name] = wanted.get(name) === "true";
     else if (name !== "after") match[name] = wanted.get(name);
   return match;
 }
@@ -34,7 +35,8 @@ export function filterRows(wanted) {
     wanted.has("search") && ["Search", `“${wanted.get("search")}”`],
     ...wanted.getAll("argument").map((condition) => ["Argument", condition]),
     ...Object.entries(LABELS).map(([name, label]) => wanted.has(name) && [label, values(name).join(", ")]),
-    wanted.has("error") && ["Error", "the selected kind"],
+    wanted.has("retrying") && ["State", "retrying"],
+    (wanted.has("error") || wanted.has("message")) && ["Error", wanted.get("message") ?? "the selected kind"],
     wanted.has("since_unix_ms") && ["Enqueued since", formatTime(Number(wanted.get("since_unix_ms")))],
     wanted.has("until_unix_ms") && ["Enqueued until", formatTime(Number(wanted.get("until_unix_ms")))],
   ].filter(Boolean);

@@ -35,6 +35,8 @@ const PERIODS = [
   ["604800000", "the last week"],
 ];
 const PAGE_JOBS = 50;
+const TAB_PARAMETERS = ["state", "retrying", "after"];
+const WAKE = "/api/v1/bulk/jobs/wake";
 
 const selected = new Set();
 const earlier = new Map(); // for the `after` parameter of a page, that of the page before it
@@ -71,7 +73,7 @@ export async function load({ query }, show) {
 export function view(data, { query }, tools) {
   const shown = new Set(data.jobs.map((job) => job.id));
   for (const id of selected) if (!shown.has(id)) selected.delete(id);
-  const states = query.getAll("state").filter(Boolean);
+  const states = query.has("retrying") ? ["later"] : query.getAll("state").filter(Boolean);
   const back = earlier.get(query.get("after"));
   return h(
     "div",
@@ -80,9 +82,15 @@ export function view(data, { query }, tools) {
     stateTabs(data, query),
     filters(data, query, tools),
     query.get("error")
-      ? h("p", null, "Showing only jobs with the selected kind of error. ", link("/errors", "Back to the errors"))
+      ? h(
+          "p",
+          null,
+          `Showing only jobs with ${query.get("message") ? `the error “${query.get("message")}”` : "the selected kind of error"}. `,
+          link("/errors", "Back to the errors"),
+        )
       : null,
     actionBar(data, query, states, tools),
+    data.reading ? h("p", { class: "quiet reading" }, data.reading) : null,
     data.searching ? progress(data.searching) : null,
     data.jobs.length ? list(data.jobs, tools) : data.searching ? null : nothingFound(query),
     h(
@@ -136,20 +144,21 @@ function nothingFound(query) {
 /** A tab for each state, with its number of jobs if the queues know it. */
 function stateTabs({ queues, hasAllQueues }, query) {
   const chosen = queues.filter(({ name }) => !query.get("queue") || query.getAll("queue").includes(name));
-  const isCounted = hasAllQueues && [...query.keys()].every((name) => ["queue", "state", "after"].includes(name));
+  const isCounted = hasAllQueues && [...query.keys()].every((name) => ["queue", ...TAB_PARAMETERS].includes(name));
   // The count of a queue's `done` jobs includes the cancelled and expired ones.
   const countOf = (states) =>
     chosen.flatMap(({ counts }) => states.map((state) => counts[state])).reduce((a, b) => a + b, 0);
   const tab = (state) => {
-    const others = [...query].filter(([name]) => name !== "state" && name !== "after");
+    const others = [...query].filter(([name]) => !TAB_PARAMETERS.includes(name));
+    const filter = state === "retrying" ? ["retrying", "true"] : ["state", state];
     return {
       title: stateLabel(state) || "all",
-      path: `/jobs?${new URLSearchParams(state ? [...others, ["state", state]] : others)}`,
-      isCurrent: (query.get("state") ?? "") === state,
+      path: `/jobs?${new URLSearchParams(state ? [...others, filter] : others)}`,
+      isCurrent: (query.has("retrying") ? "retrying" : (query.get("state") ?? "")) === state,
       count: isCounted && (!state || COUNTED.includes(state)) ? countOf(state ? [state] : [...COUNTED, "done"]) : null,
     };
   };
-  return tabs("States", ["", ...STATES].map(tab));
+  return tabs("States", ["", ...STATES.toSpliced(STATES.indexOf("dead"), 0, "retrying")].map(tab));
 }
 
 const progress = ({ all, left }) =>
@@ -217,8 +226,9 @@ function filters(data, query, { go, draw }) {
         onchange: change,
       }),
     ),
-    query.get("error") ? h("input", { type: "hidden", name: "error", value: query.get("error") }) : null,
-    query.getAll("state").map((value) => h("input", { type: "hidden", name: "state", value })),
+    ["error", "message", "state", "retrying"].map((name) =>
+      query.getAll(name).map((value) => h("input", { type: "hidden", name, value })),
+    ),
     choice("queue", "Queue", [["", "All queues"], ...queues.map((name) => [name, name])]),
     h(
       "details",
@@ -270,6 +280,20 @@ function actionBar(data, query, states, tools) {
     const label = `${verbOf(act)} all that match…`;
     return h("button", { type: "button", class: dangerClass(label), onclick, "data-key": act }, label);
   };
+  // Only retrying jobs are run early. Other delayed jobs wait for a time that somebody has chosen.
+  const runNow = (label, body, options) => planButton(label, WAKE, body, { queue: query.get("queue"), ...options });
+  const retrying = data.jobs.filter((job) => job.is_retrying);
+  const selectedRetrying = retrying.map((job) => job.id).filter((id) => selected.has(id));
+  const runSelected =
+    selectedRetrying.length > 0 &&
+    runNow(`Run ${selectedRetrying.length} now`, { ids: selectedRetrying }, { onDone: clearSelection });
+  const runMatching =
+    retrying.length > 0 &&
+    runNow(
+      "Run all retrying now…",
+      { match: { ...matchOf(wanted), retrying: true } },
+      { done: searchReport("Run now"), onDone: tools.refresh },
+    );
   if (!data.jobs.length) return null;
   return h(
     "div",
@@ -281,17 +305,20 @@ function actionBar(data, query, states, tools) {
       selected.size ? `${selected.size} selected` : "Select all shown",
     ),
     selected.size
-      ? possible.map(ofSelected)
-      : possible.filter((act) => act !== "delete" || isFiltered || isTyping).map(ofMatching),
+      ? [runSelected, possible.map(ofSelected)]
+      : [possible.filter((act) => act !== "delete" || isFiltered || isTyping).map(ofMatching), runMatching],
   );
 }
 
-const stateOf = (job) => (job.is_suspended ? "suspended" : job.signals.length ? "waiting" : job.state);
+const stateOf = (job) =>
+  job.is_suspended ? "suspended" : job.is_retrying ? "retrying" : job.signals.length ? "waiting" : job.state;
 
 /** What a job is doing, or its last error. */
 function remarkOf(job) {
   if (job.cancel_reason !== undefined) return `cancellation requested: ${job.cancel_reason}`;
   if (job.state === "held") return `on ${job.worker}`;
+  if (job.is_retrying)
+    return `${job.why}${job.due_unix_ms ? ` (next attempt ${formatRelative(job.due_unix_ms)})` : ""}`;
   if (job.signals.length) return `waiting for signal ${job.signals.join(" or ")}`;
   if (job.due_unix_ms && !job.is_suspended) return `due ${formatRelative(job.due_unix_ms)}`;
   return job.why;
@@ -306,7 +333,8 @@ function describe(job) {
     null,
     link(`/jobs/${job.id}`, job.name || "(unknown function)"),
     h("small", { title: job.args }, h("bdi", null, job.args), tags),
-    remark && h("small", { class: job.state === "dead" ? "remark bad" : "remark", title: remark }, remark),
+    remark &&
+      h("small", { class: job.state === "dead" || job.is_retrying ? "remark bad" : "remark", title: remark }, remark),
   );
 }
 
@@ -328,7 +356,10 @@ function list(jobs, { draw, refresh }) {
   const act = (job) => {
     const action = ["retry", "cancel"].find((name) => ACTIONS[name].includes(job.state));
     const options = { onDone: refresh, queue: job.queue };
-    return action && planButton(verbOf(action), `/api/v1/bulk/jobs/${action}`, { ids: [job.id] }, options);
+    return [
+      job.is_retrying && planButton("Run now", WAKE, { ids: [job.id] }, options),
+      action && planButton(verbOf(action), `/api/v1/bulk/jobs/${action}`, { ids: [job.id] }, options),
+    ];
   };
   return table(
     `${plural(jobs.length, "job")} shown`,

@@ -1,6 +1,7 @@
 // Shows the page for the current URL, and updates it when the cluster changes.
 
 import { BASE_PATH, clearSession, get, getSession, loadRights, post } from "./api.js";
+import { findActions, forgetActions } from "./bulk_progress.js";
 import { errorText, link, notify, PAGE_OPENED } from "./components.js";
 import { h, morph } from "./dom.js";
 import { hasUnkeptDrafts } from "./drafts.js";
@@ -159,6 +160,7 @@ function showLogIn(current) {
 /** Show the page again after a log-in or log-out. */
 async function restart() {
   clearSession();
+  forgetActions();
   wasLoggedIn = false;
   await Promise.all([openFirstPage(), drawUser()]);
 }
@@ -168,6 +170,7 @@ async function openFirstPage() {
   if (!readRoute().part) await loadRights();
   if (!readRoute().part && hasOnlySomeSchedules()) history.replaceState(null, "", `${BASE_PATH}/schedules?view=day`);
   await open({ anew: true });
+  if (shown?.data) findActions();
 }
 
 function draw() {

@@ -4,6 +4,7 @@ import { get } from "./api.js";
 import { h } from "./dom.js";
 import { outcomeChart, timeChart } from "./charts.js";
 import { badge, emptyText, link, pageHeader, progressText, relativeTime, section, table } from "./components.js";
+import { readRetryingCauses, retryingSection } from "./error_causes.js";
 import { formatDuration, formatNumber, formatShortDuration, plural } from "./format.js";
 import { countNeeds, countProblems, needList } from "./needs.js";
 import { RETRY } from "./questions.js";
@@ -17,7 +18,7 @@ export const title = () => "Overview";
 
 export async function load() {
   const [overview, waits] = await Promise.all([get("/api/v1/overview"), get("/api/v1/signal-waits")]);
-  return { ...overview, waits };
+  return { ...overview, waits, causes: await readRetryingCauses(overview.errors) };
 }
 
 /** @param {Loaded<typeof load>} data */
@@ -37,6 +38,7 @@ export function view(data, _route, { refresh }) {
           needList(data.acknowledged, refresh),
         ),
     ),
+    retryingSection(data.causes, refresh),
     signalWaits(data.waits),
     h(
       "div",
@@ -87,7 +89,8 @@ function withFailures(need, { errors, failed_pushes: pushes }) {
   const dead = errors.filter((group) => need.kind === "queue" && group.queue === need.name && group.dead);
   const groups = dead.filter((group) => pushes[group.id]);
   const offers = need.offers.filter((offer) => offer.path !== RETRY || sum(groups, "dead") < need.dead);
-  return { ...need, offers, errors: dead, unsent: groups.map((group) => pushes[group.id]) };
+  const isRetrying = errors.some((group) => group.queue === need.name && group.retrying);
+  return { ...need, offers, errors: dead, isRetrying, unsent: groups.map((group) => pushes[group.id]) };
 }
 
 const sum = (items, field) => items.reduce((all, item) => all + item[field], 0);

@@ -1,6 +1,7 @@
 // The dialog for every change: it shows the server's plan, and confirms exactly that plan.
 
-import { isAllowed, withoutEffect } from "./api.js";
+import { ApiError, isAllowed, withoutEffect } from "./api.js";
+import { followAction } from "./bulk_progress.js";
 import {
   beforeAndAfter,
   change,
@@ -17,6 +18,8 @@ import { h, morph } from "./dom.js";
 import { plural, sentence } from "./format.js";
 
 const CHANGED = "Something has changed, and nothing was done.";
+const PAGED = /^\/api\/v1\/(bulk\/jobs|errors)\//;
+const TITLE_CHARS_MAX = 200;
 
 /**
  * @typedef {object} PlanOptions
@@ -50,25 +53,27 @@ export function planButton(label, path, body = {}, options = {}) {
 
 /** Show the plan of a change, make the change if the user confirms it, and report the result. Never throws.
  *
- * A response with `after` is continued page by page, and its `done`, `refused` and `warnings` are added up.
+ * The console finishes a change of many jobs by itself. Its last state is reported, unless the page is closed.
  * @param {PlanOptions} [options]
  * @returns {Promise<any>} the response; null if the user declined or the change failed */
 export async function confirmPlan(label, path, body = {}, options = {}) {
   const subject = options.subject ?? subjectOf(path, body);
   const send = options.send ?? ((to, content) => change(subject, to, content));
-  const confirm = (plan, content) => send(`${path}?expect=${plan.token}`, content);
+  const titleOf = (plan) => plan.question.replace(/\?$/, "").slice(0, TITLE_CHARS_MAX);
+  const confirm = (plan, content) => {
+    const background = PAGED.test(path) ? `&background=${encodeURIComponent(titleOf(plan))}` : "";
+    return send(`${path}?expect=${plan.token}${background}`, content);
+  };
   try {
     const preview = (content) => send(`${path}?preview=true`, content).catch(withoutEffect);
     const confirmed = await askUntilDone(label, body, preview, confirm, options);
     if (!confirmed) return null;
     let { response } = confirmed;
-    while (response.after) {
-      notify(`${label}: ${plural(response.done, "job")} so far`, "waits");
-      const next = await confirm(confirmed.plan, { ...confirmed.content, after: response.after }).catch((error) =>
-        Promise.reject(Object.assign(error, error.outcome === "not done" && { outcome: "partly done" })),
-      );
-      const joined = (name) => [...(response[name] ?? []), ...(next[name] ?? [])];
-      response = { ...next, done: response.done + next.done, refused: joined("refused"), warnings: joined("warnings") };
+    if (response.after) {
+      const last = await followAction(confirmed.plan.token, titleOf(confirmed.plan), response);
+      if (last.error) throw new ApiError(`${plural(last.done, "job")} done, then ${last.error}`, 0, "partly done");
+      const refused = Array(last.refused).fill({ error: last.refusal });
+      response = { done: last.done, refused, warnings: last.warning ? [last.warning] : [] };
     }
     if (typeof options.done === "function") options.done(response, confirmed.plan);
     else report(label, subject, response, options.done);

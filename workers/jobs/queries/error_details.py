@@ -1,7 +1,7 @@
 """Reads the jobs of an error group for what its index lacks: first failures, and messages."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from coord.recipes.parts.paging import read_keys
@@ -12,11 +12,13 @@ from coord.workers.jobs.job import HISTORY_MAX, Job, JobId, decode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.error_kinds import (
     TEXT_CHARS_MAX,
+    is_retrying,
     kind_of,
     kind_of_error,
     last_failure,
 )
 from coord.workers.jobs.queries.error_groups import ErrorGroup, jobs_of
+from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 
@@ -69,11 +71,24 @@ def _first_failure(job: Job) -> FirstFailure:
     return FirstFailure(0, is_exact=False)
 
 
-async def count_messages(job_space: JobSpace, group_id: str, until_unix_ms: int) -> dict[str, int]:
-    """Count the error lines of a group's first dead jobs, without secrets; most frequent first."""
-    ids, _ = await jobs_of(job_space, group_id, LISTED_MAX, until_unix_ms=until_unix_ms)
-    causes = (last_failure(job).cause for job in await _read_jobs(job_space, ids))
-    lines = Counter(hide_secrets(short_headline(cause, TEXT_CHARS_MAX)) for cause in causes)
+def is_waiting_for_retry(status: JobStatus) -> bool:
+    """Tell whether a job is delayed because its last attempt, or that of a step, has failed."""
+    return status.state is State.LATER and status.job is not None and is_retrying(status.job)
+
+
+def message_of(job: Job) -> str:
+    """Return the line of a job's last error, without secrets. It tells a kind's variants apart."""
+    return hide_secrets(short_headline(last_failure(job).cause, TEXT_CHARS_MAX))
+
+
+async def count_messages(
+    job_space: JobSpace, group_id: str, states: Iterable[State], until_unix_ms: int
+) -> dict[str, int]:
+    """Count the messages of a group's first DEAD or LATER jobs; the most frequent first."""
+    lines = Counter[str]()
+    for state in states:
+        ids, _ = await jobs_of(job_space, group_id, LISTED_MAX, "", until_unix_ms, state=state)
+        lines.update(map(message_of, await _read_jobs(job_space, ids)))
     return dict(lines.most_common())
 
 

@@ -179,15 +179,18 @@ async def jobs_of(
     until_unix_ms: int = 0,
     *,
     state: State = State.DEAD,
+    revision: int = 0,
 ) -> tuple[list[JobId], str]:
     """Return a page of a group's DEAD or LATER job ids, oldest first, and the next cursor.
 
     Pass the cursor as `after`; it is "" on the last page. With `until_unix_ms`, jobs that failed
-    later are skipped, such as those just retried.
+    later are skipped, such as those just retried. With `revision`, the group is read as it was
+    at that revision.
     """
     place = _state_prefix(job_space, group_id, state)
     end = place + b"%016x" % (until_unix_ms + 1) if until_unix_ms else ops.prefix_end(place)
-    reply = await job_space.client.get(place + after.encode() + b"\0", range_end=end, limit=limit)
+    start = place + after.encode() + b"\0"
+    reply = await job_space.client.get(start, range_end=end, limit=limit, revision=revision)
     ids = [_parse_job_id(group_id.partition(":")[0], kv.key) for kv in reply.kvs]
     return ids, reply.kvs[-1].key.removeprefix(place).decode() if reply.more else ""
 

@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -78,7 +79,7 @@ async def confirm_for_jobs(
     if yes:  # the plan would read every job again
         return
     action = JobAction(verb, **options)
-    await confirm_plan(job_space, lambda _: plan_for_ids(job_space, action, ids), return_plan, yes)
+    await confirm_plan(job_space, partial(plan_for_ids, job_space, action, ids), return_plan, yes)
 
 
 async def confirm_restarts(job_space: JobSpace, ids: Sequence[JobId], yes: bool) -> None:

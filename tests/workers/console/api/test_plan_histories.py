@@ -31,7 +31,8 @@ APPROVAL = Approval("ok")
 class Office:
     """A queue, a limit, a gate for batches, and a pipeline that needs an approval."""
 
-    def __init__(self, kit, http):
+    def __init__(self, kit, http, sessions):
+        self.sessions = sessions
         self.kit = kit
         self.http = http
         self.pipeline = ""
@@ -105,6 +106,10 @@ async def open_office():
     async def work() -> None:
         pass
 
+    @app.job(name="read")
+    async def read(file: str) -> None:
+        raise OSError(f"cannot read {file!r}")
+
     @app.job(name="pay")
     async def pay(flow: AsyncFlow) -> None:
         await flow.sleep(200)
@@ -123,7 +128,7 @@ async def open_office():
         transport = httpx.ASGITransport(console_application(sessions))
         async with httpx.AsyncClient(transport=transport, base_url=ADDRESS) as http:
             http.headers["x-coord-token"] = (await http.get("/api/session")).json()["token"]
-            office = Office(kit, http)
+            office = Office(kit, http, sessions)
             await kit.gates.set(Gate("truck", Signal("go"), "cargo", "empty"))
             await office.start_pipeline()
             await kit.run()

@@ -1,0 +1,151 @@
+"""Runs the pages of a bulk action in the console's process, so that it needs no open browser.
+
+The progress is kept in memory for an hour. The activity log gets the action when it has ended.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import msgspec
+from attrs import Factory, define
+
+from coord.errors import CoordError, ErrorCode, MaybeDone, Refused, Unavailable
+from coord.workers.jobs.job_space import JobSpace
+
+RUNNING_MAX = 100
+KEPT_MAX = 1_000
+KEPT_MS = 3_600_000
+TRIES_MAX = 5  # of one page, while the cluster does not answer
+RETRY_MS = 2_000
+
+log = logging.getLogger("coord.workers")
+
+type ChangePage = Callable[[str], Awaitable[Any]]
+"""Changes the jobs after a cursor, and returns `ChangedJobs`."""
+
+
+class BulkAction(msgspec.Struct):
+    """The progress of an action that the console continues by itself.
+
+    Attributes:
+        token: that of its plan.
+        title: the text that was passed as `background`.
+        done: how many jobs were changed so far.
+        refused: how many were not; `refusal` is the first reason.
+        warning: the first warning, if any.
+        ended_unix_ms: when it ended; 0 while it runs.
+        error: why it ended before its last job; "" if it did not.
+    """
+
+    token: str
+    title: str
+    done: int = 0
+    refused: int = 0
+    refusal: str = ""
+    warning: str = ""
+    ended_unix_ms: int = 0
+    error: str = ""
+
+    def add(self, page: Any) -> None:
+        """Count the `ChangedJobs` of one page."""
+        self.done += page.done
+        self.refused += len(page.refused)
+        self.refusal = self.refusal or next((job.error for job in page.refused), "")
+        self.warning = self.warning or next(iter(page.warnings), "")
+
+
+@define
+class BulkActions:
+    """The running and recently ended bulk actions of all users of one console."""
+
+    _actions: dict[tuple[str, str], BulkAction] = Factory(dict)
+    _tasks: dict[asyncio.Task[None], JobSpace] = Factory(dict)
+
+    def of(self, user: str, now_unix_ms: int) -> list[BulkAction]:
+        """Return a user's actions that run or have ended within the last hour, oldest first."""
+        return [
+            action
+            for (owner, _), action in self._actions.items()
+            if owner == user and not 0 < action.ended_unix_ms < now_unix_ms - KEPT_MS
+        ]
+
+    async def start(
+        self, job_space: JobSpace, user: str, action: BulkAction, change: ChangePage, after: str
+    ) -> Any:
+        """Start an action, and return the response of its first page, or raise its error.
+
+        Raises:
+            Refused: this action is already running.
+            Unavailable: too many actions are running.
+        """
+        key = (user, action.token)
+        if key in self._actions and not self._actions[key].ended_unix_ms:
+            raise Refused("this action is already running")
+        if len(self._tasks) >= RUNNING_MAX:
+            detail = f"{RUNNING_MAX} bulk actions are running; try again when one has ended"
+            raise Unavailable(detail, ErrorCode.TOO_MANY_REQUESTS)
+        ended_keys = [each for each, old in self._actions.items() if old.ended_unix_ms]
+        for old_key in ended_keys[:-KEPT_MAX]:
+            del self._actions[old_key]
+        self._actions[key] = action
+        first_page: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+
+        async def run() -> None:
+            try:
+                async with job_space.activity.acting("console"):
+                    page = await change(after)
+                    action.add(page)
+                    if page.after:
+                        first_page.set_result(page)
+                        await _finish(job_space, action, change, page.after)
+                        return
+                first_page.set_result(page)
+            except Exception as error:
+                if first_page.done():
+                    raise
+                first_page.set_exception(error)  # the request reports it
+            finally:
+                first_page.cancel()
+                action.ended_unix_ms = job_space.timer.now_unix_ms()
+            del self._actions[key]  # its response has told everything
+
+        task = asyncio.create_task(run(), name="console bulk action")
+        self._tasks[task] = job_space
+        task.add_done_callback(self._tasks.pop)
+        return await asyncio.shield(first_page)
+
+    async def wait(self, job_space: JobSpace) -> None:
+        """Wait for the actions that use the connection of a session."""
+        if tasks := [task for task, used in self._tasks.items() if used is job_space]:
+            await asyncio.wait(tasks)
+
+    def stop(self) -> None:
+        """Interrupt all actions."""
+        for task in self._tasks:
+            task.cancel()
+
+
+async def _finish(job_space: JobSpace, action: BulkAction, change: ChangePage, after: str) -> None:
+    """Change the remaining pages. A page can be repeated, because changed jobs are skipped."""
+    failures = 0
+    try:
+        while after:
+            try:
+                page = await change(after)
+            except Unavailable, MaybeDone:
+                failures += 1
+                if failures == TRIES_MAX:
+                    raise
+                await job_space.timer.until(job_space.timer.now_unix_ms() + RETRY_MS)
+                continue
+            failures = 0
+            action.add(page)
+            after = page.after
+    except CoordError as error:
+        action.error = str(error)
+    finally:
+        if after:
+            action.error = action.error or "the console was stopped, or has failed"
+            log.warning("%s ended after %d jobs: %s", action.title, action.done, action.error)
