@@ -4,7 +4,7 @@ import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, TextIO
+from typing import IO, Any, TextIO
 
 _C0 = r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\r(?!\n)"
 _CONTROLS = re.compile(_C0 + r"|[\x80-\x9f]")
@@ -16,7 +16,7 @@ def escaped(text: str) -> str:
     return _CONTROLS.sub(lambda match: f"\\x{ord(match[0]):02x}", text)
 
 
-def escaped_for(stream: TextIO | None, data: bytes) -> bytes:
+def escaped_for(stream: IO[Any] | None, data: bytes) -> bytes:
     """Return UTF-8 to write to a stream: as `escaped` does if that is a terminal."""
     if not _is_terminal(stream):
         return data
@@ -58,5 +58,5 @@ def clear_screen() -> None:
     print("\x1b[2J\x1b[1;1H", end="", file=unescaped(sys.stdout), flush=True)
 
 
-def _is_terminal(stream: TextIO | None) -> bool:
+def _is_terminal(stream: IO[Any] | None) -> bool:
     return stream is not None and not stream.closed and stream.isatty()

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from coord.errors import NotDone, Refused
+from coord.process.terminal import escaped_for
 from coord.workers.actions.plan import Plan, Planner, StalePlan, apply_confirmed
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import NotReplayable
@@ -134,6 +135,6 @@ def write_file(file: str, data: bytes, yes: bool) -> None:
         confirm(f"replace {file}", yes)
     try:
         with click.open_file(file, "wb") as out:
-            out.write(data)
+            out.write(escaped_for(out, data))
     except OSError as error:
         raise NotDone(f"cannot write {file}: {error.strerror}") from None

@@ -125,3 +125,13 @@ def test_a_preview_in_json_warns_of_runs_that_keep_the_old_text(coord):  # noqa:
     coord("schedule", "run", "a")
     plan = coord.json("schedule", "edit", "a", "b", "args.text=new", "--dry-run")
     assert [change["warnings"] for change in plan["changes"]] == [[OLD_RUNS], []]
+
+
+def test_an_export_escapes_control_characters_only_on_a_terminal(coord, monkeypatch):  # noqa: F811
+    Path("p.csv").write_text(HEAD + ROWS.replace("Tea", "Tea\x07"))
+    coord("schedule", "import", "p.csv", "--yes")
+    coord("schedule", "export", "plain.csv")
+    monkeypatch.setattr("coord.process.terminal._is_terminal", lambda _stream: True)
+    coord("schedule", "export", "terminal.csv")
+    assert b"Tea\x07" in Path("plain.csv").read_bytes()
+    assert rb"Tea\x07" in Path("terminal.csv").read_bytes()
