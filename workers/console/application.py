@@ -11,6 +11,7 @@ from coord.workers.console.request_guard import RequestGuard
 from coord.workers.console.routes import FALLBACK, ROUTES
 from coord.workers.console.sessions import Sessions
 from coord.workers.console.static_files import file_routes
+from coord.workers.schedules.sheets.workbook_process import WorkbookProcesses
 
 
 def console_application(
@@ -44,4 +45,5 @@ def console_application(
     application.state.token = guard.token
     application.state.application = app
     application.state.decodes = decodes
+    application.state.workbooks = WorkbookProcesses()
     return guard

@@ -214,6 +214,7 @@ async def recognize_sheet(request: Request, body: ChosenFile) -> RecognizedFile:
         dates=body.dates,
         choice=LayoutChoice(body.job, body.columns, body.name_from),
         source=body.source,
+        read_workbook=request.app.state.workbooks.read,
     )
 
 
@@ -282,6 +283,7 @@ async def _read_changes(request: Request, body: Import | EditOfMany) -> ChangePl
             next_period=next_period,
             progress=progress,
             _importer=Importer(bool(console_of(request).person), body.saved_unix_ms),
+            _read_workbook=request.app.state.workbooks.read,
         )
 
 

@@ -3,6 +3,7 @@
 csv_file    finds the table in a CSV file, and writes one in which no text is a formula (no I/O)
 cells       dates, times, days, numbers and truth values as spreadsheets write them (no I/O)
 workbook    finds the table in an .xlsx file (no I/O)
+workbook_process  reads an uploaded workbook in a process with limits on time and memory
 times       the columns for the scheduled times of a schedule (no I/O)
 rows        converts a schedule to a row, and applies a row to a schedule (no I/O)
 headings    finds the column that a heading stands for (no I/O)

@@ -66,7 +66,7 @@ from coord.workers.schedules.sheets.rows import (
     with_cells,
 )
 from coord.workers.schedules.sheets.rule_warnings import rule_warnings
-from coord.workers.schedules.sheets.workbook import is_workbook, read_workbook
+from coord.workers.schedules.sheets.workbook import WorkbookReader, is_workbook
 from coord.workers.timetable.times import next_due
 from coord.workers.timetable.zones import find_zone, zone_name
 
@@ -171,6 +171,7 @@ class ImportOptions:
     remove: Collection[str]
     partial: bool
     importer: Importer
+    read_workbook: WorkbookReader
 
 
 @frozen
@@ -593,7 +594,7 @@ async def _read_file(data: bytes, options: ImportOptions) -> tuple[Table, _Reque
     if len(data) > FILE_BYTES_MAX:
         raise Misuse(f"the file has more than {FILE_BYTES_MAX} bytes; split it")
     if is_workbook(data):
-        table, warnings = await read_workbook(data, options.sheet)
+        table, warnings = await options.read_workbook(data, options.sheet)
         return table, _Request("import", warnings=warnings)
     table = read_table(data, options.encoding)
     return table, _Request("import", is_lossy=not table.encoding.startswith("utf"))

@@ -17,7 +17,7 @@ from attrs import Factory, frozen
 
 from coord.errors import Misuse
 from coord.process.text_files import decode_text
-from coord.workers.functions.catalog import guess
+lazy from coord.workers.functions.catalog import guess
 
 Separator = Literal[",", ";"]
 ROWS_MAX = 50_000  # as many as one action takes

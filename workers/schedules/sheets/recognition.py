@@ -24,7 +24,7 @@ from coord.workers.schedules.sheets.matching import LayoutChoice, MatchedTable
 from coord.workers.schedules.sheets.ownership import NO_SHEET, read_sheet_records
 from coord.workers.schedules.sheets.rows import COLUMNS, REVISION
 from coord.workers.schedules.sheets.times import WHEN_COLUMNS
-from coord.workers.schedules.sheets.workbook import is_workbook, read_workbook
+from coord.workers.schedules.sheets.workbook import WorkbookReader, is_workbook, read_workbook
 from coord.workers.timetable.times import next_due
 
 _EXAMPLE_CHARS = 80
@@ -109,12 +109,13 @@ async def recognize_file(
     dates: DateOrder = "",
     choice: LayoutChoice = LayoutChoice(),  # noqa: B008  # it is frozen
     source: str | None = None,
+    read_workbook: WorkbookReader = read_workbook,
 ) -> RecognizedFile:
     """Compare a file with all sheets. An unreadable file is no error; its preview says why.
 
     The layout is suggested for `source`, or else for the recognized sheet.
     """
-    table, options = await _try_reading(data, encoding, sheet)
+    table, options = await _try_reading(data, encoding, sheet, read_workbook)
     records = await read_sheet_records(context)
     new_source = _unused_name(file_name, {"", NO_SHEET}.union(*records.owners.values()))
     if table is None:
@@ -203,7 +204,7 @@ def _suggest_layout(matched: MatchedTable, remembered: SheetLayout | None) -> Su
 
 
 async def _try_reading(
-    data: bytes, encoding: str, sheet: str
+    data: bytes, encoding: str, sheet: str, read_workbook: WorkbookReader
 ) -> tuple[Table | None, tuple[ReadOption, ...]]:
     """Return the table of a file if it can be read, and the options that may change the result."""
     option: ReadOption = "sheet" if is_workbook(data) else "encoding"

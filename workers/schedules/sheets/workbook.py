@@ -24,7 +24,7 @@ import io
 import re
 import warnings
 import zipfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -55,6 +55,9 @@ _FORMAT_STYLING = re.compile(r"\[(?!\$[^-])[^\]]*\]|[_*].|\\ ")
 _PLAIN_FORMAT = re.compile(r"General|@|", re.IGNORECASE)
 # A control character such as a carriage return, or the two UTF-16 halves of an emoji.
 _ESCAPED = re.compile(r"_x00[01][\dA-F]_|_xD[89AB][\dA-F]{2}__xD[C-F][\dA-F]{2}_")
+
+type WorkbookReader = Callable[[bytes, str], Awaitable[tuple[Table, list[str]]]]
+"""`read_workbook`, or a function that calls it in another process."""
 
 
 def is_workbook(data: bytes) -> bool:
@@ -96,7 +99,7 @@ async def read_workbook(data: bytes, sheet: str = "") -> tuple[Table, list[str]]
             )
             table = await _read_sheet(chosen, formulas[chosen.title], _is_calculated(data))
             return table, [warning] if other_titles and not sheet else []
-    except Misuse:
+    except Misuse, MemoryError:
         raise
     except Exception as error:  # a damaged file raises many kinds, from ZIP, XML and openpyxl
         raise Misuse(

@@ -30,6 +30,7 @@ from coord.workers.schedules.sheets.export import export_schedules
 from coord.workers.schedules.sheets.imported_rows import Choice
 from coord.workers.schedules.sheets.matching import LayoutChoice
 from coord.workers.schedules.sheets.overwritten_edits import PROGRAM, Importer
+from coord.workers.schedules.sheets.workbook import WorkbookReader, read_workbook
 from coord.workers.schedules.store_methods.reads import ScheduleReads
 
 
@@ -214,6 +215,7 @@ class BulkActions(ScheduleReads):
         next_period: bool | None = None,
         progress: Progress | None = None,
         _importer: Importer = PROGRAM,
+        _read_workbook: WorkbookReader = read_workbook,
     ) -> ChangePlan:
         """Return what a CSV or .xlsx file would create and change; nothing is changed.
 
@@ -262,6 +264,7 @@ class BulkActions(ScheduleReads):
             remove=_unique_names(remove),
             partial=partial,
             importer=_importer,
+            read_workbook=_read_workbook,
         )
         return await planner.plan_file_import(data, options)
 
