@@ -22,6 +22,8 @@ The data that pages show:
   chart_marks                the changes that concern a chart
   schedule_answers           schedules, their runs and their upcoming times
   schedule_plans             what a change of schedules would do
+  schedule_titles            the titles of schedules that records know only by name
+  page_wording               refusals and warnings without flags and Python arguments
   run_grid                   the outcomes of a schedule's runs, day by day
   step_attempts              the attempts of durable steps, from the history of their records
   coordination/              reads keys, their changes, and locks

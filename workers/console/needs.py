@@ -31,6 +31,8 @@ from coord.workers.jobs.run_info import RunLabel
 from coord.workers.jobs.states import State
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.run import RUN_ENDED, Run, label_of
+from coord.workers.schedules.manual_runs.overdue import STEWARD_DELAY_MS
+from coord.workers.schedules.sheets.schedule_labels import schedule_label
 
 SHOWN_MAX = 200  # findings, and as many approvals
 ACKNOWLEDGED = "acknowledged"
@@ -119,6 +121,33 @@ async def find_needs(console: Console, overview: Overview) -> list[Need]:
     return sorted(needs, key=sort_key)
 
 
+def find_overdue_pushes(overview: Overview, needs: list[Need]) -> list[Need]:
+    """Return a need for each overdue schedule that has none yet.
+
+    The doctor waits for ten minutes, so that a deployment alerts nobody. A person who is looking
+    at the overview should not be told meanwhile that there is no problem.
+    """
+    reported = {f"{need.kind} {need.name}" for need in needs}
+    reported.update(seen.about for need in needs for seen in need.problems)
+    text = "is overdue" if overview.workers else "is overdue, because no worker is running"
+    return _truncate_needs(
+        [
+            Need(
+                severity="warning",
+                kind="schedule",
+                name=listed.schedule.name,
+                texts=(text,),
+                title=schedule_label(listed.schedule),
+                pattern="warning schedule overdue",
+            )
+            for listed in overview.schedules
+            if listed.next_unix_ms is not None
+            and listed.next_unix_ms < overview.unix_ms - STEWARD_DELAY_MS
+            and f"schedule {listed.schedule.name}" not in reported
+        ]
+    )
+
+
 def _truncate_needs(needs: list[Need]) -> list[Need]:
     """Limit a list to SHOWN_MAX needs, and add summaries of the omitted needs.
 
@@ -190,7 +219,7 @@ class _Subjects:
         run = self._runs.get(about)
         title = run.title if run else ""
         if subject.kind == "schedule" and subject.name in self._schedules:
-            title = self._schedules[subject.name].schedule.title
+            title = schedule_label(self._schedules[subject.name].schedule)
         details = tuple(
             dict.fromkeys(
                 filter(None, (_format_detail(finding, queue) for finding in subject_findings))

@@ -7,7 +7,7 @@ An operation that changes something has a planner. `?preview=true` returns its p
 import inspect
 import re
 from collections.abc import Awaitable, Callable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import cached_property, partial
 from typing import Annotated, Any, Literal, get_origin, get_type_hints
 
@@ -20,6 +20,7 @@ from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.workers.actions.plan import Plan, apply_confirmed
 from coord.workers.console.bulk_actions import BulkAction
 from coord.workers.console.console import console_of, pin_console, writing_through
+from coord.workers.console.page_wording import for_page
 from coord.workers.console.request_guard import TOKEN_HEADER
 from coord.workers.console.responses import (
     ShownPlan,
@@ -29,6 +30,7 @@ from coord.workers.console.responses import (
     page_response,
     status_of,
 )
+from coord.workers.console.schedule_titles import ScheduleTitles
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.operations.ids import resolved
 
@@ -119,6 +121,25 @@ class Operation:
 
     async def respond(self, request: Request) -> Response:
         """Handle a request: 400 if it violates the description, 422 if coord rejects its values."""
+        response = await self._respond(request)
+        if self.method != "POST" or TOKEN_HEADER not in request.headers:
+            return response
+        return await self._reword(request, response)
+
+    async def _reword(self, request: Request, response: Response) -> Response:
+        """Return the response to a page's POST request, with its messages worded for a page."""
+        body = bytes(response.body)
+        name = request.path_params["name"] if self.path.startswith("/schedules/{name}") else ""
+        titles = {}
+        if name and re.search(rb"schedule '?" + re.escape(name.encode()), body):
+            with suppress(CoordError):  # the outcome of the request matters more than its wording
+                titles = await ScheduleTitles(console_of(request).schedules).read([name])
+        if not (titles or b" --" in body):
+            return response
+        answer = msgspec.json.decode(body)
+        return json_response(for_page(answer, titles), response.status_code)
+
+    async def _respond(self, request: Request) -> Response:
         try:
             arguments = await self._parse_arguments(request)
             is_preview = bool(_read_parameter(request, _PREVIEW))

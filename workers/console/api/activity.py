@@ -12,6 +12,7 @@ from coord.workers.console.operation import (
     operation,
 )
 from coord.workers.console.schedule_answers import EditChanges, describe_edit
+from coord.workers.console.schedule_titles import ScheduleTitles
 from coord.workers.jobs.activity import Activity, AffectedRuns, signal_of
 from coord.workers.jobs.run_info import RunLabel
 from coord.workers.schedules.bulk_actions.action_records import find_action, read_names
@@ -24,7 +25,8 @@ _OPPOSITES = {("queue", "pause"): "resume", ("queue", "resume"): "pause", ("gate
 class ActivityRow(msgspec.Struct, kw_only=True):
     """Who changed what, and when. `undo` is the request that would undo it, if there is one.
 
-    `edit` has what the save or undo of one schedule has changed.
+    `edit` has what the save or undo of one schedule has changed. `title` is that of the first
+    schedule in `names`, if it has one.
     """
 
     id: str
@@ -36,6 +38,7 @@ class ActivityRow(msgspec.Struct, kw_only=True):
     action_text: str
     kind: str
     names: list[str]
+    title: str
     count: int
     detail: str
     action_id: str
@@ -64,13 +67,14 @@ async def list_activity(
     """Return the newest activity records, filtered by `kind`, `name` and all words of `text`."""
     records: list[ActivityRow] = []
     histories: dict[str, tuple[Version, ...]] = {}
+    titles = ScheduleTitles(console_of(request).schedules)
     changed_later: set[tuple[str, str]] = set()
     async for record_id, record in console_of(request).jobs.activity.newest():
         subjects = {
             (record.kind, subject_name) for subject_name in (*record.names, *record.more_names)
         }
         is_candidate = kind in (None, record.kind) and (not after or record_id < after)
-        if is_candidate and await _matches_filters(console_of(request), record, name, text):
+        if is_candidate and await _matches_filters(console_of(request), titles, record, name, text):
             if len(records) == limit:
                 return ActivityPage(records, records[-1].id)
             is_latest_change = record.count == 1 and not subjects & changed_later
@@ -82,6 +86,8 @@ async def list_activity(
             fields = msgspec.structs.asdict(record)
             fields["pipeline"] = record.pipeline or None
             del fields["more_names"]
+            first_schedule = record.names[:1] if record.kind == "schedule" else ()
+            fields["title"] = "".join((await titles.read(first_schedule)).values())
             fields["edit"] = await _read_edit(console_of(request), record_id, record, histories)
             records.append(
                 ActivityRow(**fields, id=record_id, action_text=record.action_text, undo=undo)
@@ -106,18 +112,20 @@ async def _read_edit(
     return describe_edit(edits[-2].schedule, edits[-1])
 
 
-async def _matches_filters(console: Console, record: Activity, name: str | None, text: str) -> bool:
+async def _matches_filters(
+    console: Console, titles: ScheduleTitles, record: Activity, name: str | None, text: str
+) -> bool:
     """Tell whether a record passes the filters, considering all schedules of a bulk action."""
-
-    def passes_filters(candidate: Activity) -> bool:
-        return name in (None, *candidate.names, *candidate.more_names) and candidate.has(text)
-
-    if passes_filters(record):
+    names = [*record.names, *record.more_names]
+    if name in (None, *names) and record.has(text):
         return True
-    if not record.action_id or record.count == len(record.names):
+    if record.action_id and record.count != len(record.names):
+        names += await read_names(console.jobs.client, console.schedules.places, record.action_id)
+    if name not in (None, *names):
         return False
-    names = await read_names(console.jobs.client, console.schedules.places, record.action_id)
-    return passes_filters(msgspec.structs.replace(record, more_names=[*names]))
+    if text and record.kind == "schedule":
+        names += (await titles.read(names)).values()
+    return msgspec.structs.replace(record, more_names=names).has(text)
 
 
 async def _build_undo_offer(console: Console, record: Activity) -> Offer | None:

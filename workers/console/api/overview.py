@@ -8,12 +8,14 @@ from starlette.requests import Request
 from coord.workers.console.api.statistics import FigureSeries, read_last_hour
 from coord.workers.console.chart_marks import ChartMark, read_activity_marks
 from coord.workers.console.console import console_of
-from coord.workers.console.needs import ACKNOWLEDGED, Need, find_needs
+from coord.workers.console.needs import ACKNOWLEDGED, Need, find_needs, find_overdue_pushes
 from coord.workers.console.operation import JsonObject, operation
 from coord.workers.console.overview_cache import Sample
 from coord.workers.doctor.failed_pushes import FailedPushes, find_failed_pushes
 from coord.workers.jobs.queries.error_groups import ErrorGroup
 from coord.workers.overview.text import as_json, head
+from coord.workers.overview.values import soonest_schedules
+from coord.workers.schedules.sheets.schedule_labels import schedule_label
 
 
 class HeadLine(msgspec.Struct):
@@ -45,6 +47,7 @@ class ShownOverview(msgspec.Struct):
     head: list[HeadLine]
     needs: list[Need]
     acknowledged: list[Need]
+    titles: dict[str, str]
     queues_count: int
     failed_pushes: dict[str, FailedPushes]
     last_hour: FigureSeries
@@ -58,6 +61,7 @@ async def show(request: Request) -> ShownOverview:
     console = console_of(request)
     overview, rates = await console.overviews.read()
     needs = await find_needs(console, overview)
+    needs += find_overdue_pushes(overview, needs)
     samples = list(console.overviews.samples)
     first_unix_ms = min((sample.unix_ms for sample in samples), default=overview.unix_ms)
     return ShownOverview(
@@ -65,6 +69,10 @@ async def show(request: Request) -> ShownOverview:
         head=[HeadLine(text, is_bad) for text, is_bad in head(overview)],
         needs=[need for need in needs if need.severity != ACKNOWLEDGED],
         acknowledged=[need for need in needs if need.severity == ACKNOWLEDGED],
+        titles={
+            listed.schedule.name: schedule_label(listed.schedule)
+            for listed in soonest_schedules(overview.schedules)
+        },
         queues_count=overview.queues_count,
         failed_pushes=await find_failed_pushes(console.jobs.job_space, overview.errors),
         last_hour=await read_last_hour(console),

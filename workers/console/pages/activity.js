@@ -45,7 +45,7 @@ export function view({ records, after, unfinished }, { query }, { go, refresh })
           type: "search",
           name: "text",
           value: query.get("text") ?? "",
-          placeholder: "person, action, name, reason",
+          placeholder: "person, action, title, name, reason",
         }),
       ),
       h("button", null, "Filter"),
@@ -71,8 +71,8 @@ function pageOf(kind, name) {
 
 /** @param {Answer<"/api/v1/activity">["records"]} records */
 export function activityTable(records, refresh) {
-  const subject = ({ kind, names: [name], count, pipeline }) => [
-    link(pageOf(kind, name), `${kind} ${pipeline ? runTitle(pipeline) : name}`),
+  const subject = ({ kind, names: [name], title, count, pipeline }) => [
+    link(pageOf(kind, name), [`${kind} `, h("bdi", null, pipeline ? runTitle(pipeline) : title || name)]),
     count > 1 ? ` and ${formatNumber(count - 1)} more` : "",
   ];
   const describe = (record) => {
@@ -101,8 +101,8 @@ export function activityTable(records, refresh) {
       ["when", (each) => absoluteTime(each.unix_ms)],
       [
         "",
-        ({ undo, kind, names }) =>
-          undo && (kind === "schedule" ? undoOfferButton(undo, names[0], refresh) : offerButton(undo, refresh)),
+        ({ undo, kind, names: [name], title }) =>
+          undo && (kind === "schedule" ? undoOfferButton(undo, { name, title }, refresh) : offerButton(undo, refresh)),
         "acts",
       ],
     ],

@@ -177,7 +177,7 @@ function busiestQueues(queues) {
 }
 
 /** The jobs that have run longest, and the schedules that are due first. */
-function nowAndNext({ workers, schedules, progress }) {
+function nowAndNext({ workers, schedules, titles, progress }) {
   const earliest = (items, field) =>
     items
       .filter((item) => item[field])
@@ -200,7 +200,7 @@ function nowAndNext({ workers, schedules, progress }) {
     ...earliest(schedules, "next_unix_ms").map((each) =>
       row(
         each.next_unix_ms < Date.now() && !workers.length ? "warning" : "later",
-        link(`/schedules/${each.name}`, each.name),
+        link(`/schedules/${each.name}`, h("bdi", null, titles[each.name])),
         each.next_unix_ms < Date.now() && !workers.length ? "overdue: no worker is running" : "schedule",
         relativeTime(each.next_unix_ms),
       ),

@@ -310,7 +310,7 @@ function resultOf({ action, created, changed, removed, warnings }, go) {
       "div",
       { class: "acts" },
       h("a", { class: "button", href: "/schedules?view=day" }, "Show the calendar"),
-      action && undoOfferButton(undo, "", showActions),
+      action && undoOfferButton(undo, null, showActions),
     ),
   ];
 }

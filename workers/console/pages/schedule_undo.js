@@ -123,8 +123,8 @@ const undoActionButton = (path, onDone) =>
   );
 
 /** The button for what the activity offers to take back a change of schedules. */
-export function undoOfferButton({ label, path, body }, name, onDone) {
+export function undoOfferButton({ label, path, body }, schedule, onDone) {
   if (path.startsWith("/api/v1/schedule-actions/")) return undoActionButton(path, onDone);
-  if (path.endsWith("/undo")) return restoreButton(label, { name }, body, { onDone });
+  if (path.endsWith("/undo")) return restoreButton(label, schedule, body, { onDone });
   return planButton(label, path, body, { details: changeDetails, onDone });
 }

@@ -8,6 +8,7 @@ times       the columns for the scheduled times of a schedule (no I/O)
 rows        converts a schedule to a row, and applies a row to a schedule (no I/O)
 headings    finds the column that a heading stands for (no I/O)
 matching    applies a sheet's layout to a table, and names its rows (no I/O)
+schedule_labels  what to call a schedule whose name was derived from its row (no I/O)
 expected_values  says in plain words what a cell must contain (no I/O)
 overdue_pushes  finds the single pushes that wait for a worker
 form_columns  reads the fields of the form that are not settings themselves (no I/O)

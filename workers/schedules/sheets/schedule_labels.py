@@ -1,0 +1,17 @@
+"""What to call a schedule in front of people, who never chose a derived name. Pure functions."""
+
+import re
+
+from coord.workers.schedules.message import text_of
+from coord.workers.schedules.schedule import Schedule
+
+_DERIVED_NAME = re.compile(r".*-[0-9a-f]{8}(-\d+)?")
+_TEXT_CHARS_MAX = 60
+
+
+def schedule_label(schedule: Schedule) -> str:
+    """Return the title, or else the name. The start of the message replaces a derived name."""
+    if schedule.title or not _DERIVED_NAME.fullmatch(schedule.name):
+        return schedule.title or schedule.name
+    text = " ".join(text_of(schedule).split())
+    return f"{text[:_TEXT_CHARS_MAX]}…" if len(text) > _TEXT_CHARS_MAX else text or schedule.name
