@@ -14,7 +14,7 @@ them to moments, which are Unix seconds.
 
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import UTC, datetime, time, timedelta
+from datetime import MINYEAR, UTC, datetime, time, timedelta
 from functools import lru_cache
 from hashlib import blake2b
 from itertools import islice
@@ -41,6 +41,7 @@ from coord.workers.timetable.zones import (
 # The scheduled times of a cron line are counted one by one, up to this number.
 COUNT_MAX = 100
 REMEMBERED = 32_768
+_YEAR_10000_UNIX_MS = 253_402_300_800_000
 _DAYS_OFF_MAX = 3_000  # after so many in a row, rule and calendar have no day in common
 
 
@@ -365,15 +366,21 @@ def parse_time(text: str, zone: str = "UTC") -> int:
     """Return the Unix milliseconds of "2026-11-22T03:00", in `zone` unless the text has an offset.
 
     Raises:
-        Misuse: the text is not a time.
+        Misuse: the text is not a time, or is not in the years 2 to 9999.
     """
     try:
         moment = datetime.fromisoformat(text)
+        if moment.year == MINYEAR:  # the day before it, or its time in another zone, may not exist
+            raise error_from(ErrorCode.INVALID_OPTION, f"time {text!r} is too far in the past")
         if moment.tzinfo is None:
             whole_seconds = moment.replace(microsecond=0)
             ms = moment.microsecond // 1000
-            return first_shown(find_zone(zone), whole_seconds) * 1000 + ms
-        return round(moment.timestamp() * 1000)
+            unix_ms = first_shown(find_zone(zone), whole_seconds) * 1000 + ms
+        else:
+            unix_ms = round(moment.timestamp() * 1000)
     except ValueError, OverflowError:
         detail = f"time {text!r}: write 2026-11-22T03:00 or 2026-11-22T03:00:00+01:00"
         raise error_from(ErrorCode.INVALID_OPTION, detail) from None
+    if unix_ms >= _YEAR_10000_UNIX_MS:
+        raise error_from(ErrorCode.INVALID_OPTION, f"time {text!r} is after the year 9999 in UTC")
+    return unix_ms
