@@ -16,7 +16,7 @@ _QUOTED = r"""`[^`]*`|“[^”]*”|"[^"]*"|\B'[^']*'"""
 _PYTHON_ARGUMENT = r" \(\w+=(?:True|False|\[[^\]]*\])?\)"
 _CHOICES = {
     r"pass --again(?=\.|;|$)": "choose to start from the beginning",
-    r"--again restarts it": "“Restart” restarts it",
+    r"--again restarts it": "“Rerun” restarts it",
     r"--force overrides this": "only a command can override this",
 }
 # Not those of `coord console` itself, which its operator needs to see.

@@ -17,7 +17,7 @@ approval by the name of its pipeline or schedule.
 import functools
 import inspect
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from enum import Enum
@@ -240,13 +240,13 @@ class ActivityLog:
 
 
 def recorded[Method: Callable[..., Coroutine[Any, Any, Any]]](
-    kind: str, action: str = "", *, is_rare: bool = False
+    kind: str, action: str | Callable[[Mapping[str, object]], str] = "", *, is_rare: bool = False
 ) -> Callable[[Method], Method]:
     """Record the calls of a store's method that succeed, in the store's `activity`.
 
     Args:
         kind: the kind of object that the method's first argument, or else its result, names.
-        action: default: the name of the method.
+        action: its name, or a function of the call's arguments; default: the name of the method.
         is_rare: also record the calls of programs that name nobody in `by`.
     """
 
@@ -270,8 +270,9 @@ def recorded[Method: Callable[..., Coroutine[Any, Any, Any]]](
                     for argument in details
                 )
                 label = await store._read_label(name) if kind == "pipeline" else None
+                action_name = action(arguments) if callable(action) else action
                 await store.activity.record(
-                    action or method.__name__, kind, name, detail, by, label
+                    action_name or method.__name__, kind, name, detail, by, label
                 )
             return result
 

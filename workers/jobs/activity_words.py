@@ -34,6 +34,7 @@ ACTION_WORDS = {
     "resume": "Resumed",
     "resume backfill": "Resumed the backfill of",
     "retry": "Retried",
+    "retry failed": "Retried the failed jobs of a run of",
     "rollback": "Rolled back",
     "run": "Started",
     "send": "Sent",

@@ -67,9 +67,9 @@ async def test_a_change_is_recorded_although_the_lease_of_the_last_record_is_gon
 
 
 def test_every_recorded_action_has_plain_words():
-    decorated = re.compile(r'@recorded\("\w+"(?:, "([^"]+)")?.*\s+async def (\w+)')
+    decorated = re.compile(r'@recorded\("\w+"(?!, _)(?:, "([^"]+)")?.*\s+async def (\w+)')
     direct = re.compile(r'(?:activity\.record\w*|_record_activity)\(\s*"([^"]+)"')
-    actions = set()
+    actions = {"continue run", "retry failed"}  # a function chooses between these
     for folder in ("workers", "coord/cli"):
         for path in (Path(__file__).parents[3] / folder).rglob("*.py"):
             source = path.read_text()

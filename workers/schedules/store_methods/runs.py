@@ -54,6 +54,10 @@ from coord.workers.timetable.intervals import Fired, decode_fired, read_fired, s
 from coord.workers.timetable.times import iso
 
 
+def _continue_action(arguments: Mapping[str, object]) -> str:
+    return "retry failed" if arguments.get("failed") else "continue run"
+
+
 class ScheduleRuns(ScheduleReads):
     """The part of `ScheduleStore` that deals with runs."""
 
@@ -294,7 +298,7 @@ class ScheduleRuns(ScheduleReads):
         stopped = await stop_runs.stop_runs(self._context, {name: _runs}, by)
         return stopped.get(name, StoppedRuns())
 
-    @recorded("schedule", "continue run", is_rare=True)
+    @recorded("schedule", _continue_action, is_rare=True)
     async def continue_run(
         self, name: str, run: str = "", *, failed: bool = False, by: str = ""
     ) -> StartedId:

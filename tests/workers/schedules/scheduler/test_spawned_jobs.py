@@ -136,6 +136,11 @@ def test_only_failed_jobs_are_retried_while_the_run_stays_stopped():
         kit.advance(minutes=1)
         assert shop.sent == Counter(range(60))
 
+        async def read_actions():
+            return [record.action async for _, record in (await shop.app.store()).activity.newest()]
+
+        assert shop.app.wait(read_actions())[:2] == ["continue run", "retry failed"]
+
 
 def test_dead_jobs_of_a_finished_run_are_retried_once():
     shop = Shop(10)
