@@ -11,6 +11,7 @@ from coord.workers.schedules.edits.edits import OLD_RUNS
 from coord.workers.schedules.pauses.stops import has_same_settings
 from coord.workers.schedules.scheduler.unfinished_runs import read_unfinished_runs
 from coord.workers.schedules.sheets.changes import ChangePlan
+from coord.workers.schedules.sheets.schedule_labels import schedule_label
 
 SCHEDULES_LISTED = 20
 
@@ -87,7 +88,8 @@ async def _describe_runs(
         if runs:
             count = "1 unfinished run" if len(runs) == 1 else f"{len(runs)} unfinished runs"
             retrying = ", retrying after an error," if runs[-1].error else ""
-            notes.append(f"{row.name}: {count}{retrying} {outcome}.")
+            label = schedule_label(row.before) if row.before else row.name
+            notes.append(f"{label}: {count}{retrying} {outcome}.")
     if more := notes[SCHEDULES_LISTED:]:
         notes[SCHEDULES_LISTED:] = [f"The runs of {len(more):,} more schedules {outcome}."]
     return notes

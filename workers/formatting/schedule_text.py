@@ -229,7 +229,7 @@ def version_json(version: Version) -> dict[str, Any]:
         "number": version.number,
         "revision": version.revision,
         # The imported row is a whole schedule, whose secrets would not be hidden.
-        **json_form.as_json(replace(version.edit, imported=None, layout=None)),
+        **json_form.as_json(replace(version.edit, imported=None, layout=None, row_key="")),
     }
 
 

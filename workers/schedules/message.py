@@ -9,7 +9,7 @@ from coord.workers.jobs.fields.encoded import split_encoded
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets, mentions_secret
 from coord.workers.schedules.schedule import Schedule
 
-_MESSAGE_NAMES = ("text", "body", "message", "content")
+MESSAGE_NAMES = ("text", "body", "message", "content")
 
 
 def text_of(schedule: Schedule) -> str:
@@ -19,7 +19,7 @@ def text_of(schedule: Schedule) -> str:
     """
     texts = list(_iter_public_texts(split_encoded(schedule.job.args)[0]))
     messages = (
-        text for message_name in _MESSAGE_NAMES for name, text in texts if name == message_name
+        text for message_name in MESSAGE_NAMES for name, text in texts if name == message_name
     )
     return next(messages, None) or max((text for _, text in texts), key=len, default="")
 

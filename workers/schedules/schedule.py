@@ -463,12 +463,14 @@ class SheetLayout(msgspec.Struct, frozen=True, omit_defaults=True):
         columns: the column that a heading stands for; "" ignores it.
         name_from: the headings of the cells that identify a row, and give its schedule a name.
         name_prefix: what those names begin with, so that the first importer's role covers them.
+        encoding: that of its last CSV file that was not in UTF, which the console offers again.
     """
 
     job: str = ""
     columns: dict[str, str] = {}
     name_from: tuple[str, ...] = ()
     name_prefix: str = ""
+    encoding: Annotated[str, Since(9, is_optional=True)] = ""
 
 
 class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -496,6 +498,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
         rolls_back: the ID of the failed bulk action that it reverts; "" for other edits.
         source: the sheet whose import made it; "" for an unnamed sheet, and None for other edits.
         layout: the layout of that sheet, which its next import uses; None if it needs none.
+        row_key: the name that the identifying cells of its row give from now on; "" if unchanged.
     """
 
     what: str
@@ -515,6 +518,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     rolls_back: str = ""
     source: str | None = None
     layout: SheetLayout | None = None
+    row_key: Annotated[str, Since(9, is_optional=True)] = ""
 
 
 # --- encoding -------------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ from coord.workers.jobs.job import Attempt
 from tests.waiting import until
 from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.test_accessible import axe, faults  # noqa: F401
-from tests.workers.schedules.sheets.test_layouts import COLUMNS, WORKBOOK
+from tests.workers.schedules.sheets.test_layouts import WORKBOOK
 
 pytestmark = [*IN_BROWSER, pytest.mark.long]
 EXAMPLE = Path(__file__).parents[3] / "examples" / "push_service" / "pushes.csv"
@@ -166,6 +166,9 @@ def test_an_import_offers_a_template_and_asks_only_what_the_file_leaves_open(ser
     assert not page.shows("[name=dates], [name=encoding], [name=sheet]")
     choose_file(page, b"name,date\na,4/5/2098")
     page.choose("[name=dates]", "dmy")
+    page.wait_for(".sheet-question", "only some rows or messages in common")
+    assert not page.shows("button", "Apply")
+    page.choose("[name=source]", "0")  # a new version
     page.wait_for("#absent", "2 rows were deleted from old.csv")
     assert not page.shows("#conflicts")
     page.choose("[name=source]", "1")  # a new sheet
@@ -192,12 +195,10 @@ def test_a_workbook_with_its_own_headings_is_matched_on_the_page(with_app, page,
     choose_file(page, WORKBOOK.read_bytes(), "plan.xlsx")
     page.choose("#layout [name=job]", "push")
     page.until("[...document.querySelectorAll('option')].some((it) => it.value === 'args.text')")
-    for heading, column in COLUMNS.items():
-        field = f"[aria-label='Read {heading} as']"
-        page.choose(field, "args.text" if column == "text" else column)
-        page.wait_for(".changes:not([data-key=progress])")
-    page.wait_for("button", "Apply to 3 schedules")
+    page.wait_for(".changes:not([data-key=progress])")
+    page.choose("[aria-label='Read Kampagne as']", "title")  # the other headings are usual ones
     page.wait_for(".sending", "Mittagstisch")
+    page.wait_for("button", "Apply to 3 schedules")
     assert faults(page, axe) == []
     page.run("document.querySelector('#apply').remove()")  # only the next preview brings it back
     choose_file(page, WORKBOOK.read_bytes(), "plan.xlsx")  # as after a correction

@@ -58,7 +58,8 @@ class Import(Checked, frozen=True):
 
     `source` names the sheet, and stays the same for all versions of the file. `remove` lists the
     schedules to remove, from `absent` of a preview. `partial` replaces both for an export of some
-    schedules: its rows stay in their sheets, and no row counts as deleted.
+    schedules: its rows stay in their sheets, and no row counts as deleted. With `moves`, a new row
+    of a sheet without names takes over the schedule of a deleted row that has the same message.
 
     `job` is the function of new rows that name none. `columns` says which column each of the
     file's own headings stands for; "" ignores it. `name_from` lists the headings that identify a
@@ -81,6 +82,7 @@ class Import(Checked, frozen=True):
     remove: tuple[Name, ...] = ()
     partial: bool = False
     saved_unix_ms: int | None = None
+    moves: bool = False
 
 
 class ChosenFile(Body, frozen=True):
@@ -121,6 +123,7 @@ class ChangePreview(msgspec.Struct):
     `absent` lists the schedules whose rows have been deleted from the sheet. `starting`, `stopping`
     and `continuing` tell which schedules will start, stop and keep sending. `other_sources` are
     the sheets of which the file may be a renamed copy. `encoding` is that of a CSV file.
+    `moved` names the schedules that a new row takes over.
     """
 
     changes: tuple[RowChange, ...]
@@ -137,6 +140,7 @@ class ChangePreview(msgspec.Struct):
     continuing: int
     other_sources: tuple[str, ...]
     encoding: str
+    moved: tuple[str, ...]
 
 
 class AppliedChanges(msgspec.Struct):
@@ -278,6 +282,7 @@ async def _read_changes(request: Request, body: Import | EditOfMany) -> ChangePl
             overwrite=body.overwrite,
             source=body.source,
             remove=body.remove,
+            moves=body.moves,
             partial=body.partial,
             by=console_of(request).user,
             next_period=next_period,
@@ -303,6 +308,7 @@ def _to_preview(plan: ChangePlan) -> ChangePreview:
         continuing=plan.continuing,
         other_sources=plan.other_sources,
         encoding=plan.encoding,
+        moved=plan.moved,
     )
 
 

@@ -10,19 +10,24 @@ const NAMES_SHOWN = 10;
 
 export const sheetName = (source) => source || "the unnamed sheet";
 
-/** The fields of an import for the preselected answer.
+/** The fields of an import for the preselected answer; null if the person has to choose.
  * @param {RecognizedFile} file */
-export const suggestedSheet = (file) =>
-  file.is_export ? { source: "", partial: true } : { source: file.source ?? file.new_source, partial: false };
+export function suggestedSheet(file) {
+  if (file.is_export) return { source: "", partial: true };
+  return file.is_doubtful ? null : { source: file.source ?? file.new_source, partial: false };
+}
 
 /** `choose(fields)` loads the preview for another answer.
  * @param {RecognizedFile} file */
 export function sheetQuestion(file, { source, partial }, choose, disabled) {
+  const likeness = ({ shared_count: shared, similar_count: similar }) =>
+    `${formatNumber(shared)} of ${plural(file.row_count, "row")} match${similar ? `, and ${plural(similar, "other message")}` : ""}`;
   const known = file.sheets.map((sheet) => ({
-    label: `A new version of ${sheetName(sheet.source)} (${formatNumber(sheet.shared_count)} of ${plural(file.row_count, "row")} match)`,
+    label: `A new version of ${sheetName(sheet.source)} (${likeness(sheet)})`,
     fields: { source: sheet.source, partial: false },
   }));
-  const isNew = !partial && !file.sheets.some((sheet) => sheet.source === source);
+  const isOpen = source === undefined;
+  const isNew = !isOpen && !partial && !file.sheets.some((sheet) => sheet.source === source);
   const answers = [
     file.is_export && { label: "An export: its rows stay in their sheets", fields: { source: "", partial: true } },
     ...known,
@@ -47,7 +52,12 @@ export function sheetQuestion(file, { source, partial }, choose, disabled) {
       "label",
       { class: "wide" },
       "Which sheet is this file?",
-      h("select", { name: "source", onchange, disabled }, answers.map(option)),
+      h(
+        "select",
+        { name: "source", onchange, disabled },
+        isOpen && h("option", { value: "", selected: true, disabled: true, "data-key": "open" }, "Choose…"),
+        answers.map(option),
+      ),
     ),
     isNew &&
       h(
@@ -55,6 +65,13 @@ export function sheetQuestion(file, { source, partial }, choose, disabled) {
         null,
         "Name of the new sheet",
         h("input", { name: "new_source", value: source, onchange: rename, disabled }),
+      ),
+    isOpen &&
+      h(
+        "p",
+        { class: "notice", role: "status" },
+        "This file has only some rows or messages in common with an earlier sheet. ",
+        "A new version changes the pushes of that sheet. A new sheet is sent in addition to them.",
       ),
     partial && h("p", { class: "quiet" }, "Rows that are not in an export do not count as deleted."),
   );
@@ -71,7 +88,9 @@ export function relatedSheets(file, source) {
       "p",
       { class: "notice" },
       `This file shares rows with ${sheetName(sheet.source)}. The other schedules of that sheet do not change: `,
-      names.slice(0, NAMES_SHOWN).map((name, index) => [index > 0 && ", ", link(`/schedules/${name}`, name)]),
+      names
+        .slice(0, NAMES_SHOWN)
+        .map((name, index) => [index > 0 && ", ", link(`/schedules/${name}`, h("bdi", null, file.titles[name]))]),
       names.length > NAMES_SHOWN && ` and ${formatNumber(names.length - NAMES_SHOWN)} more`,
     );
   });

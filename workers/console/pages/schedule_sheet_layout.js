@@ -73,7 +73,7 @@ export function layoutQuestion(layout, functions, chosen, choose, disabled) {
     h(
       "p",
       { class: "quiet" },
-      "The sheet remembers these choices. A row whose identifying cells change counts as a new row and a deleted one.",
+      "The sheet remembers these choices. If the identifying cells of a row change, it is recognized by its message.",
     ),
   );
 }

@@ -5,7 +5,7 @@ import { badge, beforeAndAfter, emptyText, errorText, link, notify, progressText
 import { wallTime } from "./dates.js";
 import { formValues, h } from "./dom.js";
 import { formatBytes, formatNumber, formatTime, plural, zone } from "./format.js";
-import { absentRows, sendingSummary } from "./schedule_absent_rows.js";
+import { absentRows, moveChoice, sendingSummary } from "./schedule_absent_rows.js";
 import { choice } from "./schedule_parts.js";
 import { occurrenceList } from "./schedule_questions.js";
 import { relatedSheets, sheetQuestion, suggestedSheet } from "./schedule_sheet_choice.js";
@@ -91,7 +91,9 @@ function previewFile(reading, draw) {
     ]);
     work.file = { ...found, functions };
     const saved = { saved_unix_ms: Math.trunc(file.lastModified) };
-    return { ...content, ...layoutFields(found.layout), ...saved, zone, ...(ownSheet ?? suggestedSheet(found)) };
+    const read = { ...content, ...layoutFields(found.layout), encoding: encoding || found.encoding };
+    const answer = ownSheet ?? suggestedSheet(found);
+    return answer && { ...read, ...saved, zone, moves: true, ...answer };
   };
   return preview("import", bodyOf, draw);
 }
@@ -152,13 +154,15 @@ export function importForm({ draw, go }) {
           "Worksheet",
           h("input", { name: "sheet", value: reading.sheet, disabled: isSaving(), ...own }),
         ),
-      needsOption("encoding") && choice("Encoding", "encoding", ENCODINGS, reading.encoding, { disabled: isSaving() }),
+      needsOption("encoding") &&
+        choice("Encoding", "encoding", ENCODINGS, reading.encoding || current.file?.encoding, { disabled: isSaving() }),
       needsOption("dates") && choice("Date order", "dates", DATE_ORDERS, reading.dates, { disabled: isSaving() }),
     ),
     asks &&
-      current.body &&
+      (current.body || (current.file.is_doubtful && !current.progress)) &&
       sheetQuestion(current.file, chosen, (ownSheet) => previewFile({ ...reading, ownSheet }, draw), isSaving()),
     asks &&
+      current.body !== null &&
       current.file.layout &&
       layoutQuestion(
         current.file.layout,
@@ -227,6 +231,10 @@ async function preview(kind, bodyOf, draw) {
   current = work;
   try {
     work.body = await bodyOf(work);
+    if (!work.body) {
+      work.progress = null; // until the person has said which sheet it is
+      return draw();
+    }
     work.plan = await send(work, "preview=true", draw);
     // As in the edit of one schedule, nothing is sent twice unless one clears the box.
     if (current === work && !("next_period" in work.body) && work.plan.details?.changes.some((each) => each.repeats))
@@ -327,6 +335,7 @@ function previewOf(work, draw) {
     to_record: toRecord,
     absent,
     encoding,
+    moved,
   } = work.plan.details;
   const removed = countRemoved(work);
   const hasChanges = changes.length + removed > 0;
@@ -338,7 +347,11 @@ function previewOf(work, draw) {
     work.rowsShown *= 10;
     draw();
   };
-  const badColumns = [...rowColumn, ["name", (each) => each.name], ["error", (each) => each.error, "bad"]];
+  const badColumns = [
+    ...rowColumn,
+    ["schedule", (each) => h("bdi", null, each.label)],
+    ["error", (each) => each.error, "bad"],
+  ];
   const warned = changes.toSorted((a, b) => b.warnings.length - a.warnings.length);
   const shown = (bad.length ? bad : warned).slice(0, work.rowsShown);
   const hidden = (bad.length || Math.max(changes.length, absent.length)) - work.rowsShown;
@@ -347,6 +360,7 @@ function previewOf(work, draw) {
     work.kind === "import" &&
       !bad.length && [
         sendingSummary(work.plan.details),
+        moveChoice(work, revise),
         absentRows(work, revise),
         !work.body.partial && relatedSheets(work.file, work.body.source),
       ],
@@ -369,7 +383,12 @@ function previewOf(work, draw) {
     bad.length > 0 && table("Invalid rows", badColumns, shown, key),
     !bad.length &&
       changes.length > 0 &&
-      table("Changes (rows with warnings first)", [...rowColumn, ...CHANGE_COLUMNS], shown, key),
+      table(
+        "Changes (rows with warnings first)",
+        [...rowColumn, ...changeColumns(new Set(moved), Boolean(work.body.name_from))],
+        shown,
+        key,
+      ),
     hidden > 0 && h("button", { type: "button", onclick: showMore }, `Show more (${formatNumber(hidden)} remaining)`),
   ];
 }
@@ -404,7 +423,7 @@ function conflictChoices(work, draw) {
     );
   const columns = [
     ["row", (row) => row.row],
-    ["schedule", (row) => [row.name, h("small", null, row.reason)]],
+    ["schedule", (row) => [h("bdi", null, row.title), h("small", null, row.reason)]],
     [
       "if you use the file",
       (row) => (row.is_removed ? "The schedule was removed. The file would restore it." : cellChanges(row.cells)),
@@ -432,15 +451,16 @@ function conflictChoices(work, draw) {
   ];
 }
 
-/** @type {any[][]} */
-const CHANGE_COLUMNS = [
+/** @returns {any[][]} */
+const changeColumns = (moved, isDerived) => [
   [
     "schedule",
     ({ name, title, is_new: isNew }) => [
-      h("bdi", null, title || name),
+      h("bdi", null, title),
       " ",
       isNew && badge("new"),
-      h("small", null, title && name),
+      moved.has(name) && badge("moved"),
+      !isDerived && title !== name && h("small", null, name),
     ],
   ],
   [

@@ -87,6 +87,7 @@ class Planned:
             `ScheduleStore.edit`.
         guards: the conditions under which the plan was made; the edit fails if one does not hold.
         source: for an import, the name of its sheet, if it has anything to record.
+        row_key: for an import, as in `Edit`.
         skipped_unix_ms: for a skip, the scheduled time that it skips.
     """
 
@@ -107,6 +108,7 @@ class Planned:
     next_period: bool | None = False
     guards: tuple[Compare, ...] = ()
     source: str | None = None
+    row_key: str = ""
     skipped_unix_ms: int = 0
 
     @property

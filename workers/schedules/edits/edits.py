@@ -114,6 +114,7 @@ class EditAuthor:
     guards: tuple[Compare, ...] = ()
     source: str | None = None
     layout: SheetLayout | None = None
+    row_key: str = ""
 
 
 @frozen
@@ -424,6 +425,7 @@ class EditContext:
             rolls_back=author.rolls_back,
             source=author.source,
             layout=author.layout,
+            row_key=author.row_key,
             is_import=author.imported is not None,
             imported=None if is_as_imported else author.imported,
             is_declared=author.is_declared if author.what == "set" and new and new.paused else None,

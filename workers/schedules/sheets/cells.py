@@ -125,12 +125,19 @@ def read_date(cell: str, order: DateOrder) -> str:
     except ValueError:
         detail = f"{cell!r:.50} is not a date; write it like 2027-03-01"
         raise Misuse(detail) from None
-    if weekday not in ("", real_weekday := WEEKDAYS[found.isoweekday() % 7]):
+    if weekday:
+        check_weekday(weekday, found.isoformat(), cell)
+    return found.isoformat()
+
+
+def check_weekday(weekday: str, day: str, cell: str) -> None:
+    """Raise Misuse unless a date in ISO 8601 falls on the weekday that a cell names."""
+    real_weekday = WEEKDAYS[date.fromisoformat(day).isoweekday() % 7]
+    if _WEEKDAY_OF[_normalize(weekday).removesuffix(".")] != real_weekday:
         raise Misuse(
-            f"{cell!r:.50} has the wrong weekday, because {found} is a {real_weekday}; "
+            f"{cell!r:.50} has the wrong weekday, because {day} is a {real_weekday}; "
             "correct the weekday or the date"
         )
-    return found.isoformat()
 
 
 def is_weekday(text: str) -> bool:

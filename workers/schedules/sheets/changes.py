@@ -55,7 +55,9 @@ from coord.workers.schedules.sheets.ownership import (
     read_sheet_records,
     rename_warnings,
 )
+from coord.workers.schedules.sheets.repeated_messages import find_repeated_messages
 from coord.workers.schedules.sheets.row_import import RowImporter, RowResult
+from coord.workers.schedules.sheets.row_names import RowNamer, RowNames
 from coord.workers.schedules.sheets.rows import (
     ARGS,
     REVISION,
@@ -66,6 +68,7 @@ from coord.workers.schedules.sheets.rows import (
     with_cells,
 )
 from coord.workers.schedules.sheets.rule_warnings import rule_warnings
+from coord.workers.schedules.sheets.schedule_labels import schedule_label
 from coord.workers.schedules.sheets.workbook import WorkbookReader, is_workbook
 from coord.workers.timetable.times import next_due
 from coord.workers.timetable.zones import find_zone, zone_name
@@ -97,7 +100,7 @@ class RowChange:
 
     Attributes:
         row: its row in the spreadsheet, from 1; 0 without a file.
-        name, title: those of the schedule.
+        name, title: the name of the schedule, and what people call it.
         is_new: whether the schedule would be created.
         cells: the cells that would change.
         next_unix_ms: its next run after the change, which may be overdue; None if it has none.
@@ -121,14 +124,18 @@ class RowChange:
 
 @frozen
 class BadRow:
-    """A row that prevents the whole change; `row` is as in a `RowChange`."""
+    """A row that prevents the whole change; `row` is as in a `RowChange`.
+
+    `label` has the cells that identify the row, or else its name.
+    """
 
     row: int
     name: str
     error: str
+    label: str
 
     def __str__(self) -> str:
-        return f"{_row_label(self.row, self.name)}: {self.error}"
+        return f"{_row_label(self.row, self.label)}: {self.error}"
 
 
 @frozen
@@ -137,6 +144,7 @@ class RowConflict:
 
     Attributes:
         row, name: as in a `RowChange`.
+        title: what people call the schedule.
         reason: who edited the schedule, and what the file also changes; "" for a kept edit.
         cells: the current values as `before`, and the file's values as `after`.
         is_removed: whether the edit removed the schedule.
@@ -145,6 +153,7 @@ class RowConflict:
 
     row: int
     name: str
+    title: str
     reason: str
     cells: tuple[CellChange, ...]
     is_removed: bool
@@ -169,6 +178,7 @@ class ImportOptions:
     overwrite: bool
     source: str
     remove: Collection[str]
+    moves: bool
     partial: bool
     importer: Importer
     read_workbook: WorkbookReader
@@ -199,6 +209,7 @@ class ChangePlan:
         is_export: whether the file has exported rows. A search may then have omitted `absent`.
         encoding: the encoding in which a CSV file was read; otherwise "".
         layout: what the source will remember about the function and the columns, if anything.
+        moved: the names of the schedules that a new row takes over; see `moves` of `plan_import`.
     """
 
     what: Literal["import", "edit"]
@@ -219,6 +230,7 @@ class ChangePlan:
     is_export: bool = False
     encoding: str = ""
     layout: SheetLayout | None = None
+    moved: tuple[str, ...] = ()
 
     @property
     def removed(self) -> tuple[str, ...]:
@@ -245,6 +257,7 @@ class _Request:
     """What is collected while planning: row numbers by name, bad rows and warnings.
 
     `is_lossy` means that the file was in a legacy encoding, which may have lost characters.
+    `labels` has the identifying cells of rows without names, by row number.
     """
 
     what: Literal["import", "edit"]
@@ -252,6 +265,11 @@ class _Request:
     bad_rows: list[BadRow] = Factory(list)
     warnings: list[str] = Factory(list)
     is_lossy: bool = False
+    labels: dict[int, str] = Factory(dict)
+
+    def label_of(self, name: str) -> str:
+        """Return what the file calls a schedule."""
+        return self.labels.get(self.rows.get(name, 0), name)
 
 
 async def origin_of(context: EditContext) -> Origin:
@@ -283,25 +301,38 @@ class SheetPlanner:
         request.warnings.extend(matched.check())
         if matched.identifying and not (remembered and remembered.name_from):
             matched = await self._with_name_prefix(matched)
-        layout = None if options.partial or matched.layout == SheetLayout() else matched.layout
+        layout = None if options.partial else _layout_to_remember(matched, request)
         is_new_layout = layout not in (None, remembered)
         dates = options.dates or matched.date_order()
         rows = _parse_rows(matched, options.source, dates, request)
+        style = Style(zone, dates, decimal_mark_of(table.separator), matched.own_headings())
+        names = RowNames({key: key for key in rows}, {}, ())
+        if matched.identifying and not options.partial:
+            namer = RowNamer(
+                context=self.actions.context,
+                catalog=self.catalog,
+                stored=stored_schedules,
+                records=records,
+                matched=matched,
+                style=style,
+                source=options.source,
+                remove={*options.remove},
+            )
+            names = await namer.find_names(rows, request.rows, moves=options.moves)
+        by_key = names.by_key
+        rows = {by_key[key]: row | {"name": text_cell(by_key[key])} for key, row in rows.items()}
+        request = evolve(request, rows={by_key[key]: row for key, row in request.rows.items()})
         _reject_other_case(rows, stored_schedules.keys() - {*options.remove}, request)
         for name in rows.keys() - stored_schedules.keys() if matched.layout.job else ():
             rows[name]["job"] = rows[name].get("job") or text_cell(matched.layout.job)
         absent = await self._absent_rows(stored_schedules, records, rows, options)
-        for name, choice in options.choices.items():
-            if choice not in get_args(Choice):
-                raise Misuse(f"choice {choice!r:.50} for {name:.100}: use 'current' or 'file'")
-            if name not in rows:
-                raise Misuse(f"there is a choice for {name!r:.100}, but no row has that name")
+        _check_choices(options.choices, rows)
         # Merge each row with its stored schedule. A planned name without a row is a removal.
         author = await self.actions.context.with_user(self.actions.author)
         importer = RowImporter(
             kind=self.actions.planner.kind,
             rows=rows,
-            style=Style(zone, dates, decimal_mark_of(table.separator), matched.own_headings()),
+            style=style,
             origin=await origin_of(self.actions.context),
             author=(author.by, author.user),
             choices=options.choices,
@@ -312,7 +343,7 @@ class SheetPlanner:
         results: dict[str, RowResult] = {}
 
         async def decide(plan: Planned) -> Planned:
-            plan = evolve(plan, source=importer.source)
+            plan = evolve(plan, source=importer.source, row_key=names.new_keys.get(plan.name, ""))
             if plan.name not in rows:
                 return await self._build_decision({plan.name: lambda _: None})(plan)
             result = results[plan.name] = await importer.result(plan.name, plan.before)
@@ -322,12 +353,14 @@ class SheetPlanner:
             plan = await self._build_decision({plan.name: lambda _: result.schedule})(plan)
             if plan.is_change or plan.withdraws or result.base or result.is_new_to_sheet:
                 return evolve(plan, imported=result.base)
-            # The layout is part of an edit, so an unchanged row must record a new one.
-            return plan if is_new_layout and plan.after else evolve(plan, source=None)
+            # The layout and the key are part of an edit, so an unchanged row must record new ones.
+            is_recorded = (is_new_layout or plan.row_key) and plan.after
+            return plan if is_recorded else evolve(plan, source=None)
 
         removed = [row.name for row in absent if row.is_removed]
         plan = await self._plan(request, [*rows, *removed], decide)
-        plan = self._with_conflicts(plan, results, request.rows)
+        plan = self._with_conflicts(plan, results, request)
+        plan = await self._with_repeated_messages(plan, stored_schedules, records, rows, options)
         # Add the warnings and counts that concern the file as a whole.
         plan = self._with_unknown_functions(plan, matched.parameters.unknown_functions)
         kept_rows = (row for row in (*plan.conflicts, *plan.kept_edits) if row.choice == "current")
@@ -349,7 +382,42 @@ class SheetPlanner:
             continuing=plan.continuing + staying_count,
             encoding=table.encoding,
             layout=layout,
+            moved=names.moved,
         )
+
+    async def _with_repeated_messages(
+        self,
+        plan: ChangePlan,
+        stored: Mapping[str, Schedule],
+        records: SheetRecords,
+        in_file: Collection[str],
+        options: ImportOptions,
+    ) -> ChangePlan:
+        """Add a warning to each new row whose message a schedule outside the file sends too."""
+        created = [row.after for row in plan.planned if row.after and not row.before]
+        if not created:
+            return plan
+        others = [stored[name] for name in stored.keys() - in_file - {*plan.removed}]
+        others.sort(key=lambda schedule: schedule.name)
+        deleted = [
+            schedule
+            for schedule in others
+            if options.source in records.owners.get(schedule.name, ()) and not options.partial
+        ]
+        self._overdue.update(await read_overdue_times(self.actions.context, deleted))
+        warnings = find_repeated_messages(
+            ((schedule, self._next_run(schedule)) for schedule in created),
+            ((schedule, self._next_run(schedule)) for schedule in others),
+            {schedule.name for schedule in deleted},
+            self.catalog,
+        )
+        changes = (
+            evolve(change, warnings=(*change.warnings, warnings[change.name]))
+            if change.name in warnings
+            else change
+            for change in plan.changes
+        )
+        return evolve(plan, changes=tuple(changes))
 
     async def _with_name_prefix(self, matched: MatchedTable) -> MatchedTable:
         """Derive names that the user may edit. The sheet keeps the prefix for all importers."""
@@ -438,6 +506,7 @@ class SheetPlanner:
             self._overdue.update(await read_overdue_times(self.actions.context, stored))
             for plan in plans:
                 row = request.rows.get(plan.name, 0)
+                label = request.label_of(plan.name)
                 old = plan.before
                 activity = (self._next_run(old) is not None, self._next_run(plan.after) is not None)
                 by_activity[activity].append(plan.name)
@@ -445,16 +514,16 @@ class SheetPlanner:
                     cause = (
                         f"action {action} is changing it, and may be rolled back; try again later"
                     )
-                    bad_rows.append(BadRow(row, plan.name, cause))
+                    bad_rows.append(BadRow(row, plan.name, cause, label))
                 elif isinstance(plan.error, NeverDue) and not (
                     old and next_due(with_gaps(old.rule, ()), self.now_unix_ms)
                 ):
                     unchanged_count += 1
                     warnings.append(
-                        f"{_row_label(row, plan.name)}: it has no future runs, and is skipped"
+                        f"{_row_label(row, label)}: it has no future runs, and is skipped"
                     )
                 elif plan.error is not None:
-                    bad_rows.append(BadRow(row, plan.name, _error_text(plan.error)))
+                    bad_rows.append(BadRow(row, plan.name, _error_text(plan.error), label))
                 elif plan.is_change:
                     changed_plans.append(plan)
                     if plan.after is not None:
@@ -465,7 +534,7 @@ class SheetPlanner:
                     unchanged_count += 1
                     record_only_plans += [plan] if plan.source is not None else []
                     warnings += (
-                        f"{_row_label(row, plan.name)}: {warning}" for warning in plan.warnings
+                        f"{_row_label(row, label)}: {warning}" for warning in plan.warnings
                     )
             if self.progress:
                 self.progress(offset + len(batch), len(names))
@@ -506,9 +575,10 @@ class SheetPlanner:
         return evolve(plan, warnings=(*kept, *warnings))
 
     def _with_conflicts(
-        self, plan: ChangePlan, results: Mapping[str, RowResult], rows: Mapping[str, int]
+        self, plan: ChangePlan, results: Mapping[str, RowResult], request: _Request
     ) -> ChangePlan:
         """Add the rows that disagree with edits, and begin the warnings with them."""
+        rows = request.rows
         conflicts = []
         kept_edits = []
         for name in sorted(results, key=rows.__getitem__):
@@ -517,9 +587,11 @@ class SheetPlanner:
                 continue
             cells = self._cell_changes(merged.current, merged.file) if merged.file else ()
             is_removed = merged.current is None
+            schedule = merged.current or merged.file
             conflict = RowConflict(
                 row=rows[name],
                 name=name,
+                title=schedule_label(schedule) if schedule else name,
                 reason=merged.conflict,
                 cells=cells,
                 is_removed=is_removed,
@@ -537,7 +609,7 @@ class SheetPlanner:
             more = (
                 f" and {len(kept_names) - NAMES_LISTED} more" if kept_names[NAMES_LISTED:] else ""
             )
-            names = ", ".join(kept_names[:NAMES_LISTED])
+            names = ", ".join(map(request.label_of, kept_names[:NAMES_LISTED]))
             warnings.append(f"edits made since the {since} stay: {names}{more}")
         return evolve(
             plan,
@@ -565,7 +637,7 @@ class SheetPlanner:
         return RowChange(
             row=row,
             name=plan.name,
-            title=new.title,
+            title=schedule_label(new),
             is_new=old is None,
             cells=cells,
             next_unix_ms=due,
@@ -600,6 +672,21 @@ async def _read_file(data: bytes, options: ImportOptions) -> tuple[Table, _Reque
     return table, _Request("import", is_lossy=not table.encoding.startswith("utf"))
 
 
+def _layout_to_remember(matched: MatchedTable, request: _Request) -> SheetLayout | None:
+    layout = matched.layout
+    if request.is_lossy:
+        layout = msgspec.structs.replace(layout, encoding=matched.table.encoding)
+    return None if layout == SheetLayout() else layout
+
+
+def _check_choices(choices: Mapping[str, Choice], names: Collection[str]) -> None:
+    for name, choice in choices.items():
+        if choice not in get_args(Choice):
+            raise Misuse(f"choice {choice!r:.50} for {name:.100}: use 'current' or 'file'")
+        if name not in names:
+            raise Misuse(f"there is a choice for {name!r:.100}, but no row has that name")
+
+
 def _parse_rows(
     matched: MatchedTable, source: str, dates: DateOrder, request: _Request
 ) -> dict[str, dict[str, str]]:
@@ -616,6 +703,8 @@ def _parse_rows(
         ]
         if not (stray or matched.has_content(cells)):
             continue
+        if identity:
+            request.labels[number] = matched.identifying_text(cells).strip()[:100]
         try:
             if stray:
                 raise Misuse(
@@ -625,9 +714,10 @@ def _parse_rows(
             name = matched.name_of(cells, source, dates)
             if name in rows_by_name:
                 raise Misuse(f"row {request.rows[name]} has the same {identity or 'name'}{advice}")
-            row = resolve_form_columns(row)
+            row = resolve_form_columns(row, dates)
         except Misuse as error:
-            request.bad_rows.append(BadRow(number, name[:100], _error_text(error)))
+            label = request.labels.get(number, name[:100])
+            request.bad_rows.append(BadRow(number, name[:100], _error_text(error), label))
         else:
             rows_by_name[name] = row | {"name": text_cell(name)}
             request.rows[name] = number
@@ -645,7 +735,7 @@ def _reject_other_case(
                 f"{other} differs from this name only in upper and lower case, and both would be "
                 f"sent; write {other} to change that schedule, or choose another name"
             )
-            request.bad_rows.append(BadRow(request.rows[name], name, error))
+            request.bad_rows.append(BadRow(request.rows[name], name, error, name))
             del rows[name]
 
 

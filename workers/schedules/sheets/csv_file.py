@@ -156,7 +156,7 @@ def _decode(data: bytes, encoding: str) -> str:
         raise Misuse("the file is an .xls or encrypted workbook; save it as plain .xlsx")
     examples = "such as windows-1252 (Western) or gb18030 (Chinese)"
     try:
-        return decode_text(data, "the file", encoding=encoding)
+        return decode_text(data, "the file", encoding=encoding, is_secret=True)  # quotes no bytes
     except Misuse as error:
         raise Misuse(
             f"{error} or .xlsx, or choose its encoding, {examples}. Only UTF-8, UTF-16 and UTF-32 "

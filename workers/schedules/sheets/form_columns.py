@@ -1,14 +1,22 @@
-"""Reads the fields of the console's form that are not settings themselves. Pure functions."""
+"""Reads columns that are not settings: fields of the console's form, and weekdays. No I/O."""
 
 import re
 from collections.abc import Mapping
 from decimal import Decimal
 
 from coord.errors import Misuse
-from coord.workers.schedules.sheets.cells import NumberCell, read_number
+from coord.workers.schedules.sheets.cells import (
+    DateOrder,
+    NumberCell,
+    check_weekday,
+    is_weekday,
+    read_date,
+    read_number,
+)
 from coord.workers.schedules.sheets.csv_file import cell_text
 from coord.workers.schedules.sheets.times import KINDS
 
+WEEKDAY = "weekday"  # only repeats what the date says
 FORM_COLUMNS = {
     "run": "run",
     "unit": "unit",
@@ -27,13 +35,13 @@ _RUN_CHOICES = {  # the combinations of columns that can describe each choice
 _UNITS = ("seconds", "minutes", "hours", "days", "weeks", "months")
 
 
-def resolve_form_columns(cells: Mapping[str, str]) -> dict[str, str]:
-    """Return a row in which settings replace "Run", "Unit" and "Days to keep".
+def resolve_form_columns(cells: Mapping[str, str], dates: DateOrder) -> dict[str, str]:
+    """Return a row in which settings replace "Run", "Unit", "Days to keep" and a weekday.
 
     Raises:
         Misuse: one of these cells is invalid, or contradicts another cell.
     """
-    row = dict(cells)
+    row = _without_weekday(cells, dates)
     unit = _normalize(row.pop("unit", ""))
     if unit:
         if unit not in _UNITS and f"{unit}s" not in _UNITS:
@@ -55,6 +63,23 @@ def resolve_form_columns(cells: Mapping[str, str]) -> dict[str, str]:
         if unit.startswith("week"):
             weeks = Decimal(row["every"].split()[0])
             row["every"] = f"{weeks * 7} days"
+    return row
+
+
+def _without_weekday(cells: Mapping[str, str], dates: DateOrder) -> dict[str, str]:
+    """Return a row without the weekday that accompanies its date; raise Misuse if it is wrong."""
+    row = dict(cells)
+    weekdays = [row.pop(WEEKDAY, "")]
+    try:
+        date = read_date(cell_text(row.get("date", "")), dates)
+    except Misuse:  # there is no date, or its column reports the error
+        return row
+    days = row.get("days", "")
+    if is_weekday(days) and not days.lower().endswith(("days", "tags")):  # a plural is a rule
+        weekdays.append(days)
+        row["days"] = ""
+    for weekday in filter(is_weekday, weekdays):
+        check_weekday(weekday, date, weekday)
     return row
 
 

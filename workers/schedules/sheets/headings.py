@@ -1,7 +1,8 @@
 """Finds the column that a heading stands for. Pure functions.
 
 A heading can be the name of a setting, its label in the console's form, or the name of an argument
-of the job. Case, spaces and hyphens do not matter.
+of the job. Case, spaces and hyphens do not matter. A usual synonym, such as "Send date" or
+"Message", counts only if no other heading stands for its column.
 
 An unknown column is ignored with a warning. It is rejected instead if its heading resembles a known
 one, or if neither a running worker nor `--app` tells the function's parameters. If a function in
@@ -16,8 +17,9 @@ from attrs import frozen
 
 from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
+from coord.workers.schedules.message import MESSAGE_NAMES
 from coord.workers.schedules.sheets.csv_file import cell_text
-from coord.workers.schedules.sheets.form_columns import FORM_COLUMNS
+from coord.workers.schedules.sheets.form_columns import FORM_COLUMNS, WEEKDAY
 from coord.workers.schedules.sheets.rows import ARGS, COLUMNS, FIRST_COLUMNS
 
 _FORM_LABELS = {
@@ -40,6 +42,16 @@ _FORM_LABELS = {
     "parameters": "params",
 }
 _SETTINGS = {column: column for column in COLUMNS} | _FORM_LABELS
+_SYNONYMS = {
+    **dict.fromkeys(("send_date", "send_on", "sending_date", "publish_date"), "date"),
+    **dict.fromkeys(("datum", "sendedatum", "versanddatum", "日期", "发送日期"), "date"),
+    **dict.fromkeys(("send_time", "sending_time", "publish_time", "time_of_day"), "time"),
+    **dict.fromkeys(("uhrzeit", "sendezeit", "versandzeit", "时间", "发送时间"), "time"),
+    **dict.fromkeys(("day", "weekday", "day_of_week", "day_of_the_week"), WEEKDAY),
+    **dict.fromkeys(("wochentag", "星期"), WEEKDAY),
+    **dict.fromkeys(("titel", "标题"), "title"),
+}
+_MESSAGE_HEADINGS = (*MESSAGE_NAMES, "message_text", "push_text", "nachricht", "消息", "内容")
 _NOTES = re.compile(r"x-.*|(note|comment|remark)s?|notiz(en)?|kommentare?|bemerkung(en)?|备注")
 _MISSPELLING_SIMILARITY = 0.75
 
@@ -103,7 +115,24 @@ def find_columns(
         is_argument = argument and match is None and settings.count(setting) > 1
         column = argument if is_argument else setting or argument
         columns.append(column or FORM_COLUMNS.get(normalize_heading(text).rstrip(".…"), ""))
+    synonyms = [
+        "" if column or match is not None else _synonym_of(heading, parameters)
+        for heading, match, column in zip(headings, matches, columns, strict=True)
+    ]
+    for index, synonym in enumerate(synonyms):
+        # Without dates, a weekday may mean one day or every week.
+        is_clear = synonym != WEEKDAY or "date" in (*columns, *synonyms)
+        if synonym and is_clear and synonyms.count(synonym) == 1 and synonym not in columns:
+            columns[index] = synonym
     return columns
+
+
+def _synonym_of(heading: str, parameters: Parameters) -> str:
+    """Return the column for which a heading is a usual word; "" if there is none."""
+    messages = parameters.names.intersection(MESSAGE_NAMES)
+    if normalize_heading(heading) in _MESSAGE_HEADINGS and len(messages) == 1:
+        return ARGS + min(messages) if parameters.is_complete else ""
+    return _SYNONYMS.get(normalize_heading(heading), "")
 
 
 def check_unknown_heading(heading: str, parameters: Parameters) -> str:

@@ -20,6 +20,7 @@ from coord.workers.schedules.schedule import Edit, Schedule
 
 Choice = Literal["current", "file"]
 """The side that wins where a row and the stored schedule disagree."""
+_FIELD_WORDS = {"cron": "day or time", "at": "date or time", "job": "function", "zone": "time zone"}
 
 
 @frozen
@@ -157,9 +158,9 @@ def who_edited(kind: ScheduleKind, history: Sequence[Version], names: Collection
 
 
 def labels(names: Collection[str]) -> str:
-    """Return the names of fields for a message. Most sheets write `cron` as days and a time."""
-    found = sorted(map(field_label, names))
-    return ", ".join("day or time (cron)" if label == "cron" else label for label in found)
+    """Return the names of fields for a message."""
+    found = (field_label(name).removeprefix("args.") for name in names)
+    return ", ".join(sorted({_FIELD_WORDS.get(label, label.replace("_", " ")) for label in found}))
 
 
 type _Step = tuple[Schedule | None, Schedule | None]  # before and after an edit

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Self
 
 from attrs import Factory, frozen
+from msgspec.structs import replace
 
 from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
@@ -57,7 +58,9 @@ class LayoutChoice:
         }
         name_from = remembered.name_from if self.name_from is None else tuple(self.name_from)
         columns = kept | dict(self.columns)
-        return SheetLayout(self.job or remembered.job, columns, name_from, remembered.name_prefix)
+        return replace(
+            remembered, job=self.job or remembered.job, columns=columns, name_from=name_from
+        )
 
 
 @frozen
@@ -168,9 +171,14 @@ class MatchedTable:
         )
 
     def own_headings(self) -> dict[str, str]:
-        """Return the file's heading for each column that the layout has matched."""
-        found = zip(self.columns, self.table.headings, self.matches, strict=True)
-        return {column: heading for column, heading, match in found if match}
+        """Return the file's heading for each column."""
+        return dict(zip(self.columns, self.table.headings, strict=True))
+
+    def identifying_text(self, cells: Sequence[str]) -> str:
+        """Return the cells that identify a row, as the file has them."""
+        return " ".join(
+            cell_text(cell) for index in self.identifying for cell in cells[index : index + 1]
+        )
 
     def date_order(self) -> DateOrder:
         """Return the order of day and month that the table reveals, if any."""

@@ -8,9 +8,10 @@ file is called:
 
 - has cells in the column `revision`: an export. Its rows stay in their sheets, and no row counts as
   deleted. In `plan_import`, this is `partial=True`.
-- shares at least half of its rows with a sheet, or has at least half of that sheet's rows: a new
-  version of that sheet.
-- any other file: a new sheet.
+- most of its rows are in a sheet with the same dates, and they are at least half of that sheet;
+  or it has all rows of a sheet: a new version of that sheet.
+- has no row and no upcoming message in common with any sheet: a new sheet.
+- any other file: nothing is preselected.
 
 With several sheets:
 
@@ -35,6 +36,7 @@ from coord.workers.schedules.message import text_of
 from coord.workers.schedules.pauses.gaps import describe_upcoming_gaps
 from coord.workers.schedules.schedule import Edit, Schedule, SheetLayout, decode
 from coord.workers.schedules.sheets.overdue_pushes import read_overdue_times
+from coord.workers.schedules.sheets.schedule_labels import schedule_label
 from coord.workers.timetable.times import next_due
 
 NO_SHEET = "(export)"
@@ -47,7 +49,7 @@ class AbsentRow:
     """A schedule that an earlier import contained, and that has no row in this file.
 
     Attributes:
-        name, title, text: its name, title and message.
+        name, title, text: its name, what people call it, and its message.
         sources: the sheets that own it, in the order of their last change; "" is an unnamed sheet.
         next_unix_ms: its next run if it stays; None if it is paused.
         is_removed: whether the plan removes it; see `remove` of `plan_import`.
@@ -62,16 +64,26 @@ class AbsentRow:
 
 
 @frozen
+class ImportedRow:
+    """What a sheet last said about a schedule. `key` is explained in `moved_rows`."""
+
+    key: str
+    schedule: Schedule
+
+
+@frozen
 class SheetRecords:
     """What the histories of all schedules say about sheets.
 
     Attributes:
         owners: the sheets that own each schedule.
         layouts: the last recorded layout of each sheet that has one, the newest last.
+        rows: the rows that each sheet has ever imported, by the names of their schedules.
     """
 
     owners: Mapping[str, tuple[str, ...]]
     layouts: Mapping[str, SheetLayout]
+    rows: Mapping[str, Mapping[str, ImportedRow]]
 
 
 class Owners:
@@ -127,7 +139,7 @@ async def find_absent_rows(
             rows.append(
                 AbsentRow(
                     name=name,
-                    title=schedule.title,
+                    title=schedule_label(schedule),
                     text=text,
                     sources=owners[name],
                     next_unix_ms=due,
@@ -146,8 +158,8 @@ def rename_warnings(deleted: Iterable[Schedule], now_unix_ms: int) -> Iterator[s
         )
         if lost:
             yield (
-                f"{schedule.name} has no row in this file. If you renamed it, the new schedule "
-                f"does not inherit {lost}; keep the name and change the title instead"
+                f"{schedule_label(schedule)} has no row in this file. If you renamed it, the new "
+                f"schedule does not inherit {lost}; keep the name and change the title instead"
             )
 
 
@@ -156,11 +168,19 @@ async def read_sheet_records(context: EditContext) -> SheetRecords:
     prefix = context.places.histories
     by_name: dict[str, Owners] = {}
     layouts: dict[str, tuple[int, SheetLayout]] = {}  # each with its revision
+    rows: dict[str, dict[str, ImportedRow]] = {}
     async for page in Pages(context.client, prefix, limit=_PAGE_EDITS):
         for kv in page.kvs:
             name = kv.key.removeprefix(prefix).partition(b"/")[0].decode(errors="replace")
             if edit := decode(kv.value, Edit):
                 by_name.setdefault(name, Owners()).add(edit)
+                if edit.schedule and (source := source_of(edit)) is not None:
+                    sheet = rows.setdefault(source, {})
+                    key = edit.row_key or (sheet[name].key if name in sheet else name)
+                    if edit.is_import or name not in sheet:
+                        sheet[name] = ImportedRow(key, edit.imported or edit.schedule)
+                    else:
+                        sheet[name] = ImportedRow(key, sheet[name].schedule)
                 if edit.layout is not None and edit.source is not None:
                     found = (kv.mod_revision, edit.layout)
                     layouts[edit.source] = max(
@@ -169,4 +189,5 @@ async def read_sheet_records(context: EditContext) -> SheetRecords:
     return SheetRecords(
         {name: owners.sources for name, owners in by_name.items()},
         {source: layouts[source][1] for source in sorted(layouts, key=lambda key: layouts[key][0])},
+        rows,
     )

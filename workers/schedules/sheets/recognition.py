@@ -7,23 +7,27 @@ downloads, and different people save different files under the same name.
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from typing import Literal
 
-from attrs import evolve, frozen
+from attrs import Factory, evolve, frozen
 
 from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
 from coord.workers.schedules.edits.edits import EditContext
+from coord.workers.schedules.message import text_of
 from coord.workers.schedules.schedule import Schedule, SheetLayout
-from coord.workers.schedules.sheets.cells import DateOrder, may_need_date_order
-from coord.workers.schedules.sheets.csv_file import Table, read_table
+from coord.workers.schedules.sheets.cells import DateOrder, may_need_date_order, read_date_time
+from coord.workers.schedules.sheets.csv_file import Table, cell_text, read_table
 from coord.workers.schedules.sheets.export import EXAMPLE_NAME
 from coord.workers.schedules.sheets.headings import normalize_heading, usual_columns
 from coord.workers.schedules.sheets.matching import LayoutChoice, MatchedTable
-from coord.workers.schedules.sheets.ownership import NO_SHEET, read_sheet_records
-from coord.workers.schedules.sheets.rows import COLUMNS, REVISION
-from coord.workers.schedules.sheets.times import WHEN_COLUMNS
+from coord.workers.schedules.sheets.moved_rows import names_by_key
+from coord.workers.schedules.sheets.ownership import NO_SHEET, SheetRecords, read_sheet_records
+from coord.workers.schedules.sheets.rows import ARGS, COLUMNS, REVISION
+from coord.workers.schedules.sheets.schedule_labels import schedule_label
+from coord.workers.schedules.sheets.times import WHEN_COLUMNS, when_cells
 from coord.workers.schedules.sheets.workbook import WorkbookReader, is_workbook, read_workbook
 from coord.workers.timetable.times import next_due
 
@@ -39,11 +43,15 @@ class KnownSheet:
         source: its name; "" for the imports without a name.
         shared_count: how many of the file's rows it owns.
         missing: its schedules that can still run and have no row in the file.
+        similar_count: how many of those have a message that is in the file.
+        is_certain: whether the file is evidently a new version of it.
     """
 
     source: str
     shared_count: int
     missing: tuple[str, ...]
+    similar_count: int
+    is_certain: bool
 
 
 @frozen
@@ -83,9 +91,13 @@ class RecognizedFile:
         row_count: how many of its rows were compared; 0 if it cannot be read.
         is_export: whether it has exported rows. Import it with `partial`, unless it is complete.
         sheets: those that the user may edit or that name the file's rows, the most similar first.
-        source: the sheet of which it is probably a new version; None if there is none.
+        source: the sheet of which it is evidently a new version; None if there is none.
         new_source: a name that no sheet has, to import it as a new sheet.
         layout: its function and columns; None if it cannot be read.
+        is_doubtful: whether it resembles a sheet too little to be its `source`, but too much to be
+            taken for a new sheet. Ask the person then.
+        encoding: the encoding that its sheet had last time, if the file needs it; otherwise "".
+        titles: what people call the `missing` schedules of `sheets`, by name.
     """
 
     options: tuple[ReadOption, ...]
@@ -95,6 +107,9 @@ class RecognizedFile:
     source: str | None
     new_source: str
     layout: SuggestedLayout | None
+    is_doubtful: bool = False
+    encoding: str = ""
+    titles: dict[str, str] = Factory(dict)
 
 
 async def recognize_file(
@@ -118,37 +133,70 @@ async def recognize_file(
     table, options = await _try_reading(data, encoding, sheet, read_workbook)
     records = await read_sheet_records(context)
     new_source = _unused_name(file_name, {"", NO_SHEET}.union(*records.owners.values()))
-    if table is None:
-        return RecognizedFile(options, 0, False, (), None, new_source, None)
     by_name = {schedule.name: schedule for schedule in stored}
+    recognize = partial(
+        _recognize_table, context, by_name, catalog, records, new_source, dates, choice, source
+    )
+    if table is not None:
+        return (await recognize(table, options))[0]
+    # Any bytes can be decoded as something, so an encoding counts only for the sheet that had it.
+    remembered = (layout.encoding for layout in reversed([*records.layouts.values()]))
+    may_try = options == ("encoding",) and not encoding
+    for candidate in dict.fromkeys(filter(None, remembered)) if may_try else ():
+        table, table_options = await _try_reading(data, candidate, sheet, read_workbook)
+        if table is not None:
+            file, layout = await recognize(table, table_options)
+            if layout and layout.encoding == candidate:
+                return evolve(file, encoding=candidate)
+    return RecognizedFile(options, 0, False, (), None, new_source, None)
+
+
+async def _recognize_table(
+    context: EditContext,
+    by_name: Mapping[str, Schedule],
+    catalog: Catalog,
+    records: SheetRecords,
+    new_source: str,
+    dates: DateOrder,
+    choice: LayoutChoice,
+    source: str | None,
+    table: Table,
+    options: tuple[ReadOption, ...],
+) -> tuple[RecognizedFile, SheetLayout | None]:
+    """Return what is known about a table, and the layout of the sheet that it resembles most."""
 
     def match(choice: LayoutChoice, remembered: SheetLayout | None) -> MatchedTable:
         return MatchedTable.of(table, choice, remembered, by_name, catalog)
 
     plain = match(choice, None)
     is_export = any(plain.row_of(cells).get(REVISION) for cells in table.rows.values())
-    names = _read_names(plain, new_source, dates)
+    days = _read_days(plain, new_source, dates)
     # Unrelated files that began as a template all have its example row.
-    ignored = {EXAMPLE_NAME} & names if len(names) > 1 else set()
-    names_by_sheet = defaultdict[str, set[str]](lambda: names) | {
-        known: _read_names(match(LayoutChoice(), layout), known, dates)
-        for known, layout in records.layouts.items()
-    }
+    ignored = {EXAMPLE_NAME} & days.keys() if len(days) > 1 else set()
+    days_by_sheet = defaultdict[str, dict[str, str]](lambda: days)
+    for known, layout in records.layouts.items():
+        matched = match(LayoutChoice(), layout)
+        names = names_by_key(records.rows.get(known, {}), by_name) if matched.identifying else {}
+        days_by_key = _read_days(matched, known, dates)
+        days_by_sheet[known] = {names.get(key, key): day for key, day in days_by_key.items()}
     # Imported as a new sheet, another team's file would get new names, and be sent twice.
-    derived = (names_by_sheet[known] for known, each in records.layouts.items() if each.name_from)
+    derived = (days_by_sheet[known] for known, each in records.layouts.items() if each.name_from)
     denied = (await context.denied([*by_name])).difference(*derived)
     compared = [by_name[name] for name in by_name if name not in denied and name not in ignored]
-    sheets = _compare_sheets(compared, records.owners, names_by_sheet, context.timer.now_unix_ms())
     row_count = len(table.rows) - len(ignored)
-    is_known = bool(sheets) and not is_export and _is_same_sheet(sheets[0], row_count)
-    recognized = sheets[0].source if is_known else None
+    texts = {cell_text(cell) for cells in table.rows.values() for cell in cells} - {""}
+    now_unix_ms = context.timer.now_unix_ms()
+    sheets = _compare_sheets(compared, records, days_by_sheet, texts, row_count, now_unix_ms)
+    related = next((known for known in sheets if known.shared_count or known.similar_count), None)
+    recognized = related.source if related and related.is_certain and not is_export else None
     chosen = recognized if source is None else source
     remembered = None if chosen is None else records.layouts.get(chosen)
     # Next month's sheet is a new one, but has the same headings.
-    similar = (layout for layout in reversed([*records.layouts.values()]) if _fits(layout, table))
+    layouts = reversed([*records.layouts.values()])
+    similar = next((layout for layout in layouts if _fits(layout, table)), None)
     is_plain = _is_plain(match(LayoutChoice(), None))
-    matched = match(choice, remembered or (None if is_plain else next(similar, None)))
-    return RecognizedFile(
+    matched = match(choice, remembered or (None if is_plain else similar))
+    file = RecognizedFile(
         options=options,
         row_count=row_count,
         is_export=is_export,
@@ -156,13 +204,16 @@ async def recognize_file(
         source=recognized,
         new_source=new_source,
         layout=_suggest_layout(matched, remembered),
+        is_doubtful=related is not None and recognized is None and not is_export,
+        titles={name: schedule_label(by_name[name]) for known in sheets for name in known.missing},
     )
+    return file, remembered or (records.layouts.get(related.source) if related else similar)
 
 
 def _is_plain(matched: MatchedTable) -> bool:
     """Tell whether a table has valid names and only known headings, and so needs no layout."""
     is_open = any(map(matched.is_unknown, range(len(matched.columns))))
-    return not is_open and len(_read_names(matched, "", "")) == len(matched.table.rows)
+    return not is_open and len(_read_days(matched, "", "")) == len(matched.table.rows)
 
 
 def _fits(layout: SheetLayout, table: Table) -> bool:
@@ -177,6 +228,8 @@ def _suggest_layout(matched: MatchedTable, remembered: SheetLayout | None) -> Su
         wanted = ("title",) if "title" in matched.columns else WHEN_COLUMNS
         positions = [index for index, column in enumerate(matched.columns) if column in wanted]
         matched = evolve(matched, identifying=positions)
+    if matched.identifying and matched.choice.name_from is None:
+        matched = evolve(matched, identifying=_with_distinguishing_columns(matched))
     table = matched.table
     file_columns = []
     for index, heading in enumerate(table.headings):
@@ -199,8 +252,43 @@ def _suggest_layout(matched: MatchedTable, remembered: SheetLayout | None) -> Su
         name_from=name_from,
         file_columns=tuple(column for column in file_columns if column.heading),
         targets=tuple(dict.fromkeys(targets)),
-        needs_review=is_open or is_new or bool(name_from and not matched.layout.name_from),
+        needs_review=is_open or is_new or len(name_from) > len(matched.layout.name_from),
     )
+
+
+def _with_distinguishing_columns(matched: MatchedTable) -> list[int]:
+    """Return the identifying columns, and those that are needed to tell all rows apart.
+
+    Times are preferred, and then short cells such as an audience, because a message gets corrected.
+    """
+    width = len(matched.columns)
+    rows = [
+        [*cells, *[""] * width]
+        for cells in matched.table.rows.values()
+        if matched.has_content(cells)
+    ]
+
+    def count_distinct(positions: Sequence[int]) -> int:
+        return len({tuple(row[index].casefold() for index in positions) for row in rows})
+
+    positions = [*matched.identifying]
+    if (distinct_count := count_distinct(positions)) == len(rows):
+        return positions
+    candidates = [
+        (column not in WHEN_COLUMNS, sum(len(row[index]) for row in rows), index)
+        for index, column in enumerate(matched.columns)
+        if column in (*WHEN_COLUMNS, "title")
+        or column.startswith(ARGS)
+        or matched.is_unknown(index)
+    ]
+    for *_, index in sorted(candidates):
+        if (
+            distinct_count < len(rows)
+            and (more := count_distinct([*positions, index])) > distinct_count
+        ):
+            positions.append(index)
+            distinct_count = more
+    return positions
 
 
 async def _try_reading(
@@ -223,46 +311,63 @@ async def _try_reading(
     return table, tuple(options)
 
 
-def _read_names(matched: MatchedTable, source: str, dates: DateOrder) -> set[str]:
-    """Return the valid names that the rows have in the sheet `source`."""
-    dates = dates or (matched.date_order() if matched.identifying else "")
-    names = set()
+def _read_days(matched: MatchedTable, source: str, dates: DateOrder) -> dict[str, str]:
+    """Return the date of each row, or "", by the valid name that it has in the sheet `source`."""
+    dates = dates or matched.date_order()
+    days = {}
     for cells in matched.table.rows.values():
         with suppress(Misuse):  # the preview reports it
-            names.add(matched.name_of(cells, source, dates))
-    return names
+            name = matched.name_of(cells, source, dates)
+            days[name] = ""
+            row = matched.row_of(cells)
+            if cell := row.get("date") or row.get("at"):
+                days[name] = read_date_time(cell_text(cell), dates)[:10]
+    return days
 
 
 def _compare_sheets(
     schedules: Sequence[Schedule],
-    owners: Mapping[str, Sequence[str]],
-    names_by_sheet: Mapping[str, Collection[str]],
+    records: SheetRecords,
+    days_by_sheet: Mapping[str, Mapping[str, str]],
+    texts: Collection[str],
+    row_count: int,
     now_unix_ms: int,
 ) -> tuple[KnownSheet, ...]:
     """Return the sheets that own any of the schedules, the most similar to the file first."""
-    shared = defaultdict[str, list[str]](list)
-    missing = defaultdict[str, list[str]](list)
+    owners = records.owners
+    by_sheet = defaultdict[str, list[Schedule]](list)
     for schedule in schedules:
-        for source in owners.get(schedule.name, ()):
-            if schedule.name in names_by_sheet[source]:
-                shared[source].append(schedule.name)
-            elif next_due(schedule.rule, now_unix_ms) is not None:
-                missing[source].append(schedule.name)
-
-    def most_similar_first(source: str) -> tuple[int, int, int, str]:
-        last_imported_count = sum(owners[name][-1] == source for name in shared[source])
-        return -len(shared[source]), len(missing[source]), -last_imported_count, source
-
-    return tuple(
-        KnownSheet(source, len(shared[source]), tuple(missing[source]))
-        for source in sorted({*shared, *missing} - {NO_SHEET}, key=most_similar_first)
-    )
-
-
-def _is_same_sheet(sheet: KnownSheet, row_count: int) -> bool:
-    """Tell whether the shared rows are at least half of the file, or half of the sheet."""
-    new_count = row_count - sheet.shared_count
-    return sheet.shared_count >= max(1, min(new_count, len(sheet.missing)))
+        for source in {*owners.get(schedule.name, ())} - {NO_SHEET}:
+            by_sheet[source].append(schedule)
+    ranked = []
+    for source, owned in by_sheet.items():
+        days = days_by_sheet[source]
+        shared = [schedule.name for schedule in owned if schedule.name in days]
+        missing = [
+            schedule
+            for schedule in owned
+            if schedule.name not in days and next_due(schedule.rule, now_unix_ms) is not None
+        ]
+        imported = records.rows[source]
+        similar_count = sum(text_of(imported[each.name].schedule) in texts for each in missing)
+        # Next month's sheet may reuse a title, so a row with another date proves nothing.
+        same_count = sum(
+            days[name] in ("", when_cells(imported[name].schedule.rule).get("date"))
+            for name in shared
+        )
+        is_mostly_same = same_count > row_count - same_count and same_count >= len(missing)
+        is_certain = is_mostly_same or same_count == len(owned)
+        names = tuple(schedule.name for schedule in missing)
+        last_imported_count = sum(owners[name][-1] == source for name in shared)
+        rank = (
+            -len(shared),
+            -similar_count if not shared else 0,
+            len(missing),
+            -last_imported_count,
+            source,
+        )
+        ranked.append((rank, KnownSheet(source, len(shared), names, similar_count, is_certain)))
+    return tuple(sheet for _, sheet in sorted(ranked))
 
 
 def _unused_name(name: str, used: Collection[str]) -> str:

@@ -210,6 +210,7 @@ class BulkActions(ScheduleReads):
         overwrite: bool = False,
         source: str = "",
         remove: Iterable[str] = (),
+        moves: bool = False,
         partial: bool = False,
         by: str = "",
         next_period: bool | None = None,
@@ -240,6 +241,9 @@ class BulkActions(ScheduleReads):
                 its rows and pauses. All imports without a name count as one source.
             remove: the schedules to remove, from `absent` of an earlier plan. No other schedule is
                 ever removed.
+            moves: in a sheet with `name_from`, let a new row take over the schedule of a deleted
+                row with the same function and arguments, as the console and the command do.
+                Otherwise the new row gets a warning.
             partial: the file is an export of some schedules, not a new version of a source. Its
                 rows keep their sources, and `absent` is empty. Not with `source` or `remove`.
             by, next_period: as for `edit`.
@@ -262,6 +266,7 @@ class BulkActions(ScheduleReads):
             overwrite=overwrite,
             source=source,
             remove=_unique_names(remove),
+            moves=moves,
             partial=partial,
             importer=_importer,
             read_workbook=_read_workbook,
@@ -320,7 +325,13 @@ class BulkActions(ScheduleReads):
         async def plan_row(stored: Planned) -> Planned:
             row = rows[stored.name]
             return await update(
-                evolve(stored, imported=row.imported, source=row.source, withdraws=row.withdraws)
+                evolve(
+                    stored,
+                    imported=row.imported,
+                    source=row.source,
+                    withdraws=row.withdraws,
+                    row_key=row.row_key,
+                )
             )
 
         revisions = {name: row.revision for name, row in rows.items()}

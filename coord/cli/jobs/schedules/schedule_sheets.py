@@ -36,7 +36,7 @@ _ABSENT_ROWS_SHOWN = 20
 _MATCHING_OPTIONS = "the options for this are --job, --column HEADING=COLUMN and --name-from"
 _JSON_FIELDS = (
     "changes", "bad_rows", "unchanged", "warnings", "conflicts", "kept_edits", "absent",
-    "starting", "stopping", "continuing", "encoding",
+    "starting", "stopping", "continuing", "encoding", "moved",
 )  # fmt: skip
 
 
@@ -169,6 +169,9 @@ async def import_(
     it keep sending. An export may be filtered, so its missing rows count as deleted only with
     --source or --remove. An import ends only the pauses that its own sheet has made.
 
+    In a sheet without names, a new row with the message of a deleted row moves that row's schedule.
+    With --keep, both are sent.
+
     Only what has changed in the file since its last import or its export is applied. If somebody
     has edited the same setting, the command keeps that edit, reports a conflict, and applies the
     other changes. Resolve the conflict with --use-file NAME or --keep-current NAME.
@@ -199,6 +202,7 @@ async def import_(
         overwrite=overwrite,
         source=source,
         remove=remove,
+        moves=not keep,
         by=given["by"],
         next_period=next_period,
         progress=_reporter("checked"),
@@ -337,6 +341,8 @@ def _print_summary(plan: ChangePlan, *, is_complete: bool) -> None:
         click.echo(f"not in this export, and still sending: {', '.join(shown)}", err=True)
     if more := kept[_ABSENT_ROWS_SHOWN:]:
         click.echo(f"and {len(more)} more; -w json lists them all", err=True)
+    for name in plan.moved:
+        click.echo(f"move {name}: a new row has its message; to send both, add --keep", err=True)
     for name in plan.removed:
         click.echo(f"remove {name}")
 

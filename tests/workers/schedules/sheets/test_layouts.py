@@ -154,6 +154,38 @@ def test_only_an_unambiguous_spelling_is_corrected(text, shape, value):
     assert spell_as_declared(text, shape) == value
 
 
+@pytest.mark.parametrize(
+    ("headings", "cells"),
+    [
+        ("Send date,Send time,Message", "2098-03-05,9:00,Hi"),
+        ("Wochentag,Datum,Uhrzeit,Nachricht", "Mi.,5.3.2098,9:00,Hi"),
+        ("Day,Date,Time,Text", "Wednesday,2098-03-05,9:00,Hi"),
+        ("Day,Date,Time,Text", "2098-03-05,2098-03-05,9:00,Hi"),
+        ("Days,Date,Time,Text", "Wed,2098-03-05,9:00,Hi"),
+        ("Date,Publish date,Time,Text,Message", "2098-03-05,2098-01-01,9:00,Hi,private"),
+    ],
+)
+def test_usual_headings_need_no_matching(store, headings, cells):
+    load(store, f"name,{headings}\na,{cells}", job="push")
+    assert texts(store) == {"a": "Hi"}
+    assert store.list()[0].schedule.rule == Once(parse_time("2098-03-05T09:00Z"), "UTC")
+
+
+@pytest.mark.parametrize(
+    ("headings", "cells", "cause"),
+    [
+        ("Day,Date", "Monday,2098-03-05", "'Monday' has the wrong weekday"),
+        ("Day,Date", "Monday,", "it has no days"),
+        ("Days,Date", "Wednesdays,2098-03-05", "either a date, or days"),
+        ("Send date,Datum", "2098-03-05,2098-03-06", "it has no days|unknown column"),
+        ("Send date", "soon", "column Send date: 'soon'"),
+    ],
+)
+def test_an_unclear_day_is_refused(store, headings, cells, cause):
+    with pytest.raises(Misuse, match=cause):
+        load(store, f"name,{headings},Time,Text\na,{cells},9:00,Hi", job="push")
+
+
 def test_the_stored_format_is_stable():
     line = GOLDEN.read_bytes().strip()
     assert encode(decode(line, Edit)) == line

@@ -47,7 +47,7 @@ def test_conflicts_lead_and_the_later_edit_stays(kit):
     kit.schedules.remove("b", by="bob")
     assert load(kit, file.replace(b"old", b"new")).warnings == (
         "row 2 (a): bob has edited it (price) since the export, and the file also changes "
-        "args.text; the current value stays",
+        "text; the current value stays",
         "row 3 (b): bob has removed it since the export; it stays removed",
     )
     assert texts(kit) == {"a": "mended"}
@@ -111,7 +111,7 @@ def test_a_correction_back_to_the_exported_value_stays(kit, take_back, text):
     take_back(kit.schedules)
     plan = load(kit, file)
     assert texts(kit)["a"] == text
-    assert ("args.text; the current value stays" in "".join(plan.warnings)) == (text != "wrong")
+    assert ("changes text; the current value stays" in "".join(plan.warnings)) == (text != "wrong")
 
 
 def test_an_import_that_was_set_back_can_be_repeated(kit):
@@ -159,7 +159,7 @@ def test_a_file_does_not_know_what_its_owner_has_corrected_elsewhere(kit, correc
     correct(kit.schedules)
     plan = load(kit, file.replace(b"old a", b"old a!"))
     assert texts(kit)["a"] == "mended"
-    assert "args.text; the current value stays" in plan.warnings[0]
+    assert "changes text; the current value stays" in plan.warnings[0]
 
 
 def test_a_copy_in_another_cluster_has_the_time_for_retries():
@@ -203,7 +203,7 @@ def test_importing_an_earlier_value_warns_and_works_from_a_fresh_export(kit, ear
     for text in (b"first", b"second", b"second"):
         assert load(kit, file.replace(b"old a", text)).warnings == ()
     (warning,) = load(kit, file.replace(b"old a", earlier)).warnings
-    assert warning.startswith("row 2 (a): it goes back to an earlier args.text")
+    assert warning.startswith("row 2 (a): it goes back to an earlier text")
     load(kit, kit.schedules.export_csv().replace(b"second", earlier))
     assert texts(kit)["a"] == earlier.decode()
 

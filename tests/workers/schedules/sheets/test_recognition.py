@@ -15,12 +15,14 @@ def store():
         yield kit.schedules
 
 
-def recognize(text):
+def recognize(text, encoding="utf-8"):
     async def work():
         jobs = await app.store()
         store = ScheduleStore(jobs.client, jobs.places, jobs.job_space.timer)
         stored = [status.schedule for status in await store.list()]
-        return await recognize_file(store._context, stored, Catalog(app), text.encode(), "main")
+        return await recognize_file(
+            store._context, stored, Catalog(app), text.encode(encoding), "main"
+        )
 
     return app.wait(work())
 
@@ -92,13 +94,50 @@ def test_only_the_options_that_matter_are_offered(store):
 
 
 def test_a_sheet_without_names_is_recognized_and_lends_its_layout_to_the_next(store):
-    march = "Title,Days,Time,Message\nLunch,daily,9:00,Hi"
+    march = "Title,Days,Time,Copy\nLunch,daily,9:00,Hi"
     assert recognize(march).layout.name_from == ("Title",)
-    load(store, march, job="push", columns={"Message": "text"}, name_from=["Title"])
+    load(store, march, job="push", columns={"Copy": "text"}, name_from=["Title"])
     for text, source in ((march, "main"), (march.replace("Lunch", "Tea"), None)):
         file = recognize(text)
         assert (file.source, file.layout.needs_review) == (source, source is None)
-        assert (file.layout.job, file.layout.columns) == ("push", {"Message": "text"})
+        assert (file.layout.job, file.layout.columns) == ("push", {"Copy": "text"})
+
+
+MARCH = """Title,Date,Time,Text
+Lunch,2031-03-10,9:00,Größe
+Tea,2031-03-11,9:00,B
+Jam,2031-03-12,9:00,C"""
+
+
+@pytest.mark.parametrize(
+    ("text", "source", "is_doubtful"),
+    [
+        (MARCH.replace("03-10", "03-13"), "main", False),
+        (MARCH.replace("-03-", "-04-"), None, True),
+        ("Title,Date,Time,Text\nLunch,2031-04-10,9:00,X\nEggs,2031-04-11,9:00,Y", None, True),
+        ("Title,Date,Time,Text\nBrunch,2031-03-10,9:00,Größe", None, True),
+        ("Title,Date,Time,Text\nEggs,2031-04-11,9:00,Y", None, False),
+    ],
+)
+def test_nothing_is_preselected_if_a_file_only_resembles_a_sheet(store, text, source, is_doubtful):
+    load(store, MARCH, job="push", name_from=["Title"])
+    file = recognize(text)
+    assert (file.source, file.is_doubtful) == (source, is_doubtful)
+
+
+def test_an_encoding_is_offered_only_to_the_sheet_that_had_it(store):
+    options = {"job": "push", "name_from": ["Title"], "encoding": "windows-1252", "source": "main"}
+    store.apply_plan(store.plan_import(MARCH.encode("cp1252"), **options))
+    file = recognize(MARCH, "cp1252")
+    assert (file.source, file.encoding, file.layout.needs_review) == ("main", "windows-1252", False)
+    assert recognize(MARCH).encoding == ""
+    other = recognize("name,text\na,Привет", "cp1251")
+    assert (other.encoding, other.layout) == ("", None)
+
+
+def test_rows_with_one_time_are_told_apart_by_their_shortest_cells(store):
+    text = "Date,Time,Text,Deep link\n2031-03-10,9:00,Hot tea,a\n2031-03-10,9:00,Hot soup,b"
+    assert recognize(text).layout.name_from == ("Date", "Time", "Deep link")
 
 
 def test_a_file_with_coords_own_headings_borrows_no_layout(store):

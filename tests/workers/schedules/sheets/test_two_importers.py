@@ -59,7 +59,7 @@ def test_a_correction_by_file_is_a_conflict_until_the_planner_chooses(
     sheet = PLAN.replace("Tea for 3.90", planned).replace("9:00", "10:00")
     for _ in range(2):
         (conflict,) = load(store, "ann", sheet)[0].conflicts
-        assert conflict.reason == "bob has edited it, and the file has a different args.text"
+        assert conflict.reason == "bob has edited it, and the file has a different text"
         assert text_of(store, "a") == "Tea for 4.20"
         assert store.get("a").schedule.rule.line == "0 10 * * *"
     load(store, "ann", sheet, choices={"a": choice})
@@ -70,7 +70,7 @@ def test_a_correction_by_file_is_a_conflict_until_the_planner_chooses(
 def test_a_whole_row_may_be_older_than_a_colleagues_creation(store):
     load(store, "bob", PLAN.replace("3.90", "4.20"))
     (conflict,) = load(store, "ann", PLAN)[0].conflicts
-    assert conflict.reason == "bob has created it, and the file has a different args.text"
+    assert conflict.reason == "bob has created it, and the file has a different text"
     assert text_of(store, "a") == "Tea for 4.20"
 
 
@@ -78,7 +78,7 @@ def test_a_conflict_about_the_time_names_it(store):
     load(store, "ann", PLAN)
     load(store, "bob", "name,time\na,9.30\n")
     (conflict,) = load(store, "ann", PLAN)[0].conflicts
-    assert conflict.reason.endswith("the file has a different day or time (cron)")
+    assert conflict.reason.endswith("the file has a different day or time")
 
 
 @pytest.mark.parametrize(("importer", "price"), [(PROGRAM, "3.90"), (PERSON, "4.20")])
