@@ -14,6 +14,7 @@ from coord.cli.output import (
     read_and_print,
     write_out,
 )
+from coord.workers.jobs.admission.limit_units import BURST_MS
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import NUMBER_MAX, Rule, check_rule_name
@@ -60,7 +61,7 @@ def limit() -> None:
     "--burst",
     type=NUMBER,
     help="Jobs that may start together after a quiet period. Default: as many as the rate "
-    "allows in 50 ms.",
+    f"allows in {BURST_MS} ms.",
 )
 @click.option(
     "--cost",
