@@ -242,7 +242,7 @@ sim-jobs: $(VENV)/.stamp ## simulate SEEDS (500) clusters with faults, workers a
 
 sim-combinations: SEEDS = 3000
 sim-combinations: $(VENV)/.stamp ## simulate SEEDS (3000) combinations of job features with faults
-	status=0; for mode in '' --repairs --gated --operated --partitioned --unattended --reviewed --payouts --versioned; do \
+	status=0; for mode in '' --repairs --gated --operated --partitioned --unattended --reviewed --payouts --trees --versioned; do \
 	    $(BIN)/python -m simulation.jobs.combinations $$mode $(SEED_RANGE) || status=1; \
 	done; exit $$status
 

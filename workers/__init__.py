@@ -109,10 +109,10 @@ lazy from coord.workers.jobs.calls.new_job import WhenTaken
 lazy from coord.workers.jobs.calls.options import Unique
 lazy from coord.workers.jobs.calls.order import Order
 lazy from coord.workers.jobs.errors import NotRelayed
+lazy from coord.workers.jobs.families.counts import RunProgress
 lazy from coord.workers.jobs.job import Backoff, Job, JobId, JobOutcome
 lazy from coord.workers.jobs.keys import Places
 lazy from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent
-lazy from coord.workers.jobs.queries.run_progress import RunProgress
 lazy from coord.workers.jobs.queries.status import JobStatus
 lazy from coord.workers.jobs.quota import Quota, QuotaView
 lazy from coord.workers.jobs.run_info import Period, RunInfo

@@ -63,6 +63,7 @@ from coord.workers.schedules.sheets.changes import ChangePlan
 from coord.workers.schedules.sheets.csv_file import Separator
 from coord.workers.schedules.sheets.imported_rows import Choice as SheetsChoice
 from coord.workers.schedules.sheets.overwritten_edits import Importer
+from coord.workers.schedules.sheets.workbook import WorkbookReader
 from coord.workers.schedules.store_methods.edits import Preview
 from coord.workers.schedules.store_methods.reads import Listed, SchedulePage
 from coord.workers.timetable.intervals import Fired
@@ -220,6 +221,10 @@ class JobStore:
         self, job_id: JobId | str, reason: str = ..., *, now: bool = ..., by: str = ...
     ) -> State:
         """Cancel a waiting job immediately, or store a request for a running job to stop."""
+    def continue_descendants(
+        self, job_id: JobId | str, *, failed: bool = ..., interrupted: bool = ..., by: str = ...
+    ) -> None:
+        """Start the spawned jobs that a cancellation has stopped, with their original arguments."""
     def move(
         self,
         job_id: JobId | str,
@@ -601,11 +606,13 @@ class ScheduleStore:
         overwrite: bool = ...,
         source: str = ...,
         remove: Iterable[str] = ...,
+        moves: bool = ...,
         partial: bool = ...,
         by: str = ...,
         next_period: bool | None = ...,
         progress: Progress | None = ...,
         _importer: Importer = ...,
+        _read_workbook: WorkbookReader = ...,
     ) -> ChangePlan:
         """Return what a CSV or .xlsx file would create and change; nothing is changed."""
     def plan_edit(
@@ -762,7 +769,13 @@ class ScheduleStore:
     def stop_runs(self, name: str, *, by: str = ..., _runs: int = ...) -> StoppedRuns:
         """Cancel a schedule's unfinished runs and the jobs that they spawned; pause its backfill."""
     def continue_run(
-        self, name: str, run: str = ..., *, failed: bool = ..., by: str = ...
+        self,
+        name: str,
+        run: str = ...,
+        *,
+        failed: bool = ...,
+        interrupted: bool = ...,
+        by: str = ...,
     ) -> StartedId:
         """Start the spawned jobs that a stop has held back, even if the schedule is paused."""
     def runs(self, name: str, limit: int = ...) -> tuple[RunRecord, ...]:

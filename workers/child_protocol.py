@@ -20,10 +20,10 @@ import msgspec
 from coord.client.config.connection import Connection
 from coord.workers.events.subscription import Subscription
 from coord.workers.jobs.calls.new_job import WhenTaken
+from coord.workers.jobs.families.index import FanOut
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fleet.functions import Batching, Parameters
 from coord.workers.jobs.fleet.space_rules import SpaceRules
-from coord.workers.jobs.lifecycle.run_jobs import FanOut
 from coord.workers.jobs.states import State
 
 MESSAGE_BYTES_MAX = 64 * 1024 * 1024

@@ -132,12 +132,12 @@ def drill(folder: Path, count: int) -> None:
             if progress.stopped:
                 jobs.app.schedules.continue_run(SCHEDULE)
             progress = wait_for_progress(lambda now: not (now.waiting or now.stopped))
-            if progress.failed:  # the stop has interrupted them
-                click.echo(f"retrying the failed jobs at {progress}")
-                jobs.app.schedules.continue_run(SCHEDULE, failed=True)
+            if progress.interrupted:
+                click.echo(f"repeating the interrupted jobs at {progress}")
+                jobs.app.schedules.continue_run(SCHEDULE, interrupted=True)
             click.echo(wait_for_progress(lambda now: now.done == count))
         jobs.app.close()
-    check_starts(read_lines(folder / "sent"), count, interrupted=progress.failed)
+    check_starts(read_lines(folder / "sent"), count, interrupted=progress.interrupted)
 
 
 def check_starts(lines: list[list[str]], count: int, interrupted: int) -> None:

@@ -18,6 +18,9 @@ from coord.workers.flows.store import FlowStore, FlowView
 from coord.workers.formatting.redaction import redacted
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import UnknownJob
+from coord.workers.jobs.families.counts import RunProgress
+from coord.workers.jobs.families.index import ResumeKind
+from coord.workers.jobs.families.stops import count_resumable
 from coord.workers.jobs.fields.encoded import describe_encoded_args
 from coord.workers.jobs.fields.secret_patterns import hide_secrets
 from coord.workers.jobs.fields.tracebacks import short_headline
@@ -29,13 +32,19 @@ from coord.workers.jobs.lifecycle.unanswered import needs_person
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.purge import delete_purged_record, end_each, find_readable
 from coord.workers.jobs.operations.rehearsal import rehearse
+from coord.workers.jobs.queries.descendants import (
+    count_descendants,
+    find_branch,
+    find_resumable,
+    has_work_to_stop,
+)
 from coord.workers.jobs.queries.error_details import is_waiting_for_retry, message_of
 from coord.workers.jobs.queries.error_groups import jobs_of
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.queries.undos import find_undone_jobs, skipped_by_removal
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.jobs.states import State
+from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.job_repair import plan_job_retry
 from coord.workers.recovery.bulk_retry import replay_unseen
@@ -62,6 +71,11 @@ _QUESTIONS = {
     "wake": "Run {} now?",
     "cancel": "Cancel {}?",
     "delete": "Delete {}?",
+}
+_CONTINUATIONS: dict[ResumeKind, tuple[str, str]] = {
+    "stopped": ("Continue", "They run with their original arguments."),
+    "failed": ("Retry", "Each job runs again and repeats what it did before it failed."),
+    "interrupted": ("Repeat", "They may already have sent their message, and then send it twice."),
 }
 _ACCESS_ERRORS = (ErrorCode.PERMISSION_DENIED, ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
 
@@ -105,7 +119,9 @@ class JobAction:
                 reason = self.reason or f"by {self.by}"
                 state = await jobs.cancel(job_id, reason, now=self.skips_undos, by=self.by)
                 if state not in (State.CANCELLED, State.RUNNING):
-                    raise Refused(f"the job has already ended: {state.value}")
+                    status = await jobs.find(job_id)
+                    if status is not None and find_branch(status) is None:
+                        raise Refused(f"the job has already ended: {state.value}")
 
     async def apply_to_all(
         self, jobs: JobStore, ids: Sequence[JobId], warn: Callable[[str], object] | None = None
@@ -149,7 +165,9 @@ class JobAction:
     async def find_obstacle(self, job_space: JobSpace, status: JobStatus) -> str:
         """Return why the action would be refused for a job, or have no effect; "" if neither."""
         if self.verb == "cancel":
-            is_unfinished = status.state in APPLIES["cancel"]
+            is_unfinished = status.state in APPLIES["cancel"] or await has_work_to_stop(
+                job_space, status
+            )
             return "" if is_unfinished else f"job {status.id} has ended: it is {status.state.label}"
         try:
             if self.verb == "wake":
@@ -341,6 +359,30 @@ class ErrorGroupJobs:
         return await plan_for_search(self.job_space, self.action, self.find_page, filters, revision)
 
 
+async def plan_continue(job_space: JobSpace, job_id: JobId, kind: ResumeKind) -> Plan:
+    """Plan `JobStore.continue_descendants`."""
+    status = await find_moved(job_space, job_id)
+    _, counts = await find_resumable(job_space, status, kind)
+    return evolve(describe_continuation(counts, kind, status.name), targets=str(status.id))
+
+
+def describe_continuation(counts: RunProgress, kind: ResumeKind, subject: str) -> Plan:
+    """Describe how some spawned jobs of a job or run start again."""
+    verb, effect = _CONTINUATIONS[kind]
+    notes = [f"Now: {counts}."]
+    if kind != "interrupted" and counts.interrupted:
+        notes.append(
+            f"The stop interrupted {count_text(counts.interrupted, 'job')}, which may have had "
+            "an effect. This does not repeat them."
+        )
+    return Plan(
+        question=f"{verb} {count_text(count_resumable(counts, kind), f'{kind} job')} of {subject}?",
+        rows=[Change(f"The {kind} jobs", kind, "waiting")],
+        effects=[effect],
+        notes=[f"Already done, and not repeated: {count_text(counts.done, 'job')}.", *notes],
+    )
+
+
 def count_text(count: int, noun: str) -> str:
     """Return "1 job" or "2,000 jobs"."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
@@ -411,7 +453,12 @@ class _Selection:
             (job,) = jobs
             subject = f"the job {job.name}".strip()
             rows = [Change(job.name, job.state.label, _STATE_AFTER[verb])]
+            if job.state in ENDED and verb == "cancel":
+                subject = f"the jobs that {job.name} has spawned"
+                rows = [Change("Spawned jobs", "waiting", "stopped")]
             rows += describe_arguments(job.args or {})
+            if verb == "cancel" and (counts := await count_descendants(self._job_space, job)):
+                notes.append(f"Now: {counts}.")
             if verb == "retry" and (repair := await plan_job_retry(self._job_space, job.id)):
                 notes += repair.lines
         else:
@@ -528,6 +575,8 @@ async def _describe_cancellation(
         "Waiting jobs will not run. Running jobs are asked to stop, but may already have had side "
         "effects."
     )
+    if any(map(find_branch, jobs)):
+        yield "The jobs that they have spawned are stopped too. You can continue those later."
     if not (durable_jobs := _list_durable(jobs)):
         return
     if action.skips_undos:

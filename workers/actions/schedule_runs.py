@@ -15,13 +15,14 @@ from coord.client import ops
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
 from coord.workers.actions.approvals import with_schedule_approvals
+from coord.workers.actions.jobs import describe_continuation
 from coord.workers.actions.plan import Change, Plan, read_conditions
 from coord.workers.errors import NoBackfill
 from coord.workers.formatting.redaction import redacted
 from coord.workers.formatting.run_text import runs_text
+from coord.workers.jobs.families.index import ResumeKind
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
-from coord.workers.jobs.lifecycle.run_jobs import ResumeKind
 from coord.workers.jobs.run_info import local_time
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.store import PipelineStore
@@ -202,25 +203,15 @@ async def plan_stop_runs(store: ScheduleStore, name: str, shown: int) -> Plan:
     return await with_schedule_approvals(store.job_space, plan, [name])
 
 
-async def plan_continue(store: ScheduleStore, name: str, run_id: str, *, failed: bool) -> Plan:
+async def plan_continue(store: ScheduleStore, name: str, run_id: str, kind: ResumeKind) -> Plan:
     """Plan `store.continue_run`. `prepared` is the ID of the run."""
     zone = (await store.find(name)).schedule.rule.zone
-    kind: ResumeKind = "failed" if failed else "stopped"
-    fired = await find_resumable_run(store.job_space, name, run_id, kind)
+    fired, counts = await find_resumable_run(store.job_space, name, run_id, kind)
     when = describe_time(local_time(fired.firing.due_unix_ms, zone), store.timer.now_unix_ms())
-    runs = [run for run in await store.runs(name, 2**31) if run.number == fired.number]
-    return Plan(
-        question=f"{'Retry the failed jobs' if failed else 'Continue the run'} of {when}?",
-        rows=[Change(f"The {kind} jobs", kind, "waiting")],
-        effects=[
-            "They run with their original message, even if you have edited it since.",
-            "A job that was interrupted may already have sent it."
-            if failed
-            else "Finished jobs do not run again.",
-        ],
-        notes=[f"Now: {run.progress}." for run in runs],
-        targets=str(fired.job_id),
-        prepared=str(fired.job_id),
+    plan = describe_continuation(counts, kind, f"the run of {when}")
+    effect = "They send their original message, even if you have edited it since."
+    return evolve(
+        plan, effects=[*plan.effects, effect], targets=str(fired.job_id), prepared=str(fired.job_id)
     )
 
 

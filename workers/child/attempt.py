@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 from attrs import define, field
 
+from coord.errors import Misuse
 from coord.process import forks
 from coord.workers.child.exception_text import (
     ANSWER_S,
@@ -156,6 +157,9 @@ class Execution:
             note = note and fitting_note(note, self.job, as_json, as_msgpack)
         except BadResult as error:
             return self.failed("", str(error), error, again=False)
+        if self.context.unawaited_spawns:
+            misuse = Misuse("spawn was called with an async iterable; write `await ctx.spawn(...)`")
+            return self.failed("", str(misuse), misuse, again=False)
         spawned, fan_out = self.context.spawned.finish() if self.context.spawned else ((), None)
         return Finished(
             self.run.run,

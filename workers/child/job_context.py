@@ -41,6 +41,7 @@ from coord.workers.functions.context import NoRetry
 from coord.workers.functions.lazy import lazy
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.checkpoints import POSITION_BYTES_MAX, encode_position
+from coord.workers.jobs.families.membership import Descent, is_run_key
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.headers import trace_id_of
 from coord.workers.jobs.job import (
@@ -48,7 +49,6 @@ from coord.workers.jobs.job import (
 )
 from coord.workers.jobs.lifecycle import unanswered
 from coord.workers.jobs.lifecycle.durable import origins_under
-from coord.workers.jobs.lifecycle.run_jobs import run_key_of
 from coord.workers.jobs.run_info import RunPart
 from coord.workers.pipelines.spawns import joined
 
@@ -210,7 +210,8 @@ class JobContext:
         codecs: the codecs of the function's application, if it has any.
         spawned: the jobs that it has spawned; None before the first.
         pipe: set by runners that have no other thread to receive answers.
-        job, claim_token, is_called_off, is_resumed, result_note, has_read_key: see Running.
+        job, claim_token, is_called_off, is_resumed, result_note, has_read_key,
+            unawaited_spawns: see Running.
         has_used_key: whether it has tried to read its idempotency key.
         is_key_expired: see RunJob.
         data_version: the hash of its calls of `ctx.data_version`; empty without any.
@@ -223,6 +224,7 @@ class JobContext:
     codecs: Codecs | None = None
     _last_message = ("", "")  # as given, and as stored
     spawned: SpawnedJobs | None = None
+    unawaited_spawns = 0
     is_called_off = is_overdue = False
     cancel_reason = ""
     data_version = b""
@@ -405,17 +407,30 @@ class JobContext:
         job = joined(self.job, new_job.job, stage, new_job.when_taken)
         if self.job.origins:
             job = msgspec.structs.replace(job, origins=origins_under(self.id, self.job))
-        if self._run_key:
-            job = msgspec.structs.replace(job, _spawned_in=self._run_key)
+        descent = self._descent
+        # Outside a run, a job that later calls replace or join is nobody's in particular.
+        if descent and (is_run_key(descent.branch.family) or not new_job.when_taken.prefers_later):
+            job = descent.as_spawned(job)
         with _spawned_lock:
             if self.spawned is None:
                 guarded = nullcontext if self.pipe is None else self.pipe.guarded
-                self.spawned = SpawnedJobs(self.job, self._send_spawn_page, guarded)
+                self.spawned = SpawnedJobs(
+                    self.job, self._send_spawn_page, guarded, is_level_9=self._is_level_9
+                )
         self.spawned.add(new_job, job)
 
     @lazy
-    def _run_key(self) -> str:
-        return run_key_of(self.job)
+    def _descent(self) -> Descent | None:
+        """None if the spawned jobs belong to a stage, or if an older worker could lose count."""
+        if self.job.is_staged:
+            return None
+        descent = Descent(self.id, self.job, self.claim_token)
+        return descent if self._is_level_9 or is_run_key(descent.branch.family) else None
+
+    @property
+    def _is_level_9(self) -> bool:
+        """Whether all workers have that format level. Our own does not say so if it is older."""
+        return self._accepts_run_reads and not self.is_below_level_9
 
     def _send_spawn_page(self, page: bytes) -> None:
         self._send(SpawnPage(self._run, page))

@@ -16,10 +16,10 @@ from coord.workers.child_protocol import Spawned
 from coord.workers.functions.context import NoRetry
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.errors import KeyClash
+from coord.workers.jobs.families.index import FanOut
 from coord.workers.jobs.fields.fillings import clashes, template_hash
 from coord.workers.jobs.fields.stored_fields import newer_parts
 from coord.workers.jobs.job import Job, encode_job
-from coord.workers.jobs.lifecycle.run_jobs import FanOut
 from coord.workers.jobs.operations import fan_outs
 from coord.workers.jobs.operations.fan_outs import PagedJob
 from coord.workers.jobs.operations.spawns import spawn_bytes
@@ -44,10 +44,13 @@ class SpawnedJobs:
         parent: Job,
         send_page: Callable[[bytes], None],
         guarded: Callable[[], AbstractContextManager[None]],
+        *,
+        is_level_9: bool,
     ) -> None:
         """Prepare; `guarded` returns a context that no interruption of the job can cut short."""
         self._guarded = guarded
         self._parent = parent
+        self._is_level_9 = is_level_9
         self._send_page = send_page
         self._lock = threading.Lock()  # the threads of a job share its context
         self._count = 0
@@ -66,6 +69,8 @@ class SpawnedJobs:
         """The queue, priority, function and limits of the first job."""
         self._is_uniform = True
         """Whether all jobs share those and have no delay, so that they start in their order."""
+        self._member: Job | None = None
+        """One of the jobs that have joined a family."""
 
     def __len__(self) -> int:
         return self._count
@@ -97,6 +102,8 @@ class SpawnedJobs:
             self._jobs.append((paged, job))
             self._jobs_bytes += size_bytes
             self._count += 1
+            if job._spawned_in:
+                self._member = job
             self._functions.setdefault(queue, set()).add(job.name)
             traits = (queue, new_job.priority, job.name, job.limits)
             self._first_traits = self._first_traits or traits
@@ -122,7 +129,15 @@ class SpawnedJobs:
                 return tuple(inline_jobs), None
             self._pack()
             self._flush_page()
-            return (), FanOut(self._count, self._sent_pages, self._functions, self._is_uniform)
+            fan_out = FanOut(self._count, self._sent_pages, self._functions, self._is_uniform)
+            if (member := self._member) is None:
+                return (), fan_out
+            return (), msgspec.structs.replace(
+                fan_out,
+                family=member._spawned_in,
+                ancestors=member._lineage.ancestors,
+                resumed_revision=member._resumed_revision,
+            )
 
     @property
     def _is_fan_out(self) -> bool:
@@ -139,9 +154,9 @@ class SpawnedJobs:
             raise SpawnLimitExceeded(excess, "pass a reference to the data")
         if not (self._is_fan_out or self._is_full(size_bytes)):
             return
-        if self._parent.is_staged:
+        if self._parent.is_staged and not self._is_level_9:
             excess = f"more than {INLINE_JOBS_MAX} jobs or {INLINE_BYTES_MAX} bytes in a pipeline"
-            raise SpawnLimitExceeded(excess, "return a list for a for_each stage")
+            raise SpawnLimitExceeded(excess, "upgrade all workers to coord 0.13.0 or later")
         if self._count >= fan_outs.JOBS_MAX:
             excess = f"more than {fan_outs.JOBS_MAX:,} jobs"
         elif self._packed_bytes > fan_outs.BYTES_MAX:

@@ -52,6 +52,7 @@ _ACTIONS: dict[str, Callable[[Places], Iterable[bytes]]] = {
     "builds/rollback": lambda places: (places.builds,),
     "builds/delete": lambda places: (places.builds,),
     "problems": lambda places: (places.acknowledgements,),
+    "jobs/continue": lambda places: (places.groups,),
     "jobs/signal": lambda places: (places.signals,),
     "jobs/wake": lambda places: (
         places.space,

@@ -12,7 +12,7 @@ from msgspec import UNSET, UnsetType
 from coord.workers.console.operation import JsonObject
 from coord.workers.formatting.redaction import redacted
 from coord.workers.formatting.schedule_text import gap_changes, rule_words
-from coord.workers.jobs.queries.run_progress import RunProgress
+from coord.workers.jobs.families.counts import RunProgress
 from coord.workers.jobs.run_info import RunStatus, due_text
 from coord.workers.json_form import as_json
 from coord.workers.reconcile.merge import same

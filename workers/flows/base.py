@@ -395,11 +395,8 @@ class FlowBase[Done, Won](DurableContext):
         call = run.identify(Kind.REMOVAL, f"@removed.{check_name('call', name)}", None)
         run.rule.remove(task_calls, call, name, run.now_unix_ms())
 
-    def spawn(self, call: JobCall[object] | Iterable[JobCall[object]], stage: str = "") -> None:
-        """Enqueue other jobs if this job succeeds; see `Context.spawn`.
-
-        This is not allowed in a step, or in a round of a loop.
-        """
+    def _spawn_calls(self, call: JobCall[object] | Iterable[JobCall[object]], stage: str) -> None:
+        """Do `spawn`, which is not allowed in a step, or in a round of a loop."""
         if _step_here.get() is not None:
             raise Misuse(
                 "a replay would lose a job spawned in a step; spawn in the body, or enqueue"
@@ -408,7 +405,7 @@ class FlowBase[Done, Won](DurableContext):
             if self._replay.run.is_frozen:
                 return
             self._replay.run.work.note_spawn()
-        super().spawn(call, stage)
+        super()._spawn_calls(call, stage)
 
     def on_signal(self, name: str, kind: Any = Any) -> OnSignal:
         """Return a choice for `first`: the next signal with a name, and of the type `kind`.

@@ -60,6 +60,7 @@ from coord.workers.flows.suspensions import index_op
 from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import build_hold_debounce_op, debounce_limit_in
+from coord.workers.jobs.families.membership import FAMILIES_LEVEL, Descent
 from coord.workers.jobs.fields.encoded import end_of_text
 from coord.workers.jobs.fields.tracebacks import failure_fields
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, decode_outcome, encode_job
@@ -642,6 +643,9 @@ class Recorder:
         notes = flow_claim.keys.prefix + f"{NOTES}{enqueue.name}/".encode()
         ids = await self._read_enqueued_ids(held, notes)
         origins = origins_under(held.id, held.job)
+        descent = None
+        if await self._store.job_space.levels.is_reached(FAMILIES_LEVEL):
+            descent = Descent(held.id, held.job, held.kv.create_revision)
         jobs: dict[int, NewJob] = {}
         for number, child in enumerate(enqueue.children):
             job = decode_job(child.value)
@@ -653,8 +657,11 @@ class Recorder:
                 result_ttl_ms=job.result_ttl_ms or CHILD_TTL_MS,
                 origins=origins,
             )
+            when_taken = WhenTaken(child.when_taken)
+            if descent and job.has_parent and not when_taken.prefers_later:
+                job = descent.as_child(job)
             jobs[number] = NewJob(
-                child.queue, job, child.priority, WhenTaken(child.when_taken), child.wait_max_ms,
+                child.queue, job, child.priority, when_taken, child.wait_max_ms,
                 note, (_build_claim_guard(held),),
             )  # fmt: skip
         missing = [number for number in jobs if number not in ids]

@@ -6,7 +6,7 @@ from typing import Any
 
 from coord.durations import span_text
 from coord.workers.formatting.pipeline_text import state_text
-from coord.workers.jobs.queries.run_progress import RunProgress
+from coord.workers.jobs.families.counts import RunProgress
 from coord.workers.jobs.run_info import due_text
 from coord.workers.json_form import as_json
 from coord.workers.schedules.schedule import Backfill

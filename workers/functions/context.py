@@ -9,11 +9,20 @@ import contextvars
 import hashlib
 import logging
 import threading
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncIterable,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 from itertools import islice
-from typing import Any, ClassVar, Protocol
+from typing import Any, ClassVar, Protocol, overload
 
 import msgspec
 from attrs import frozen
@@ -357,6 +366,9 @@ class Running(Protocol):
         """Report the progress of the job."""
         ...
 
+    unawaited_spawns: int
+    """How many calls of `spawn` with an async iterable have not finished."""
+
     def enqueue_when_done(self, new_job: NewJob, stage: str = "") -> None:
         """Enqueue a job when this one is completed, in the same group or in a later stage."""
         ...
@@ -675,11 +687,22 @@ class Context:
         done, total, original_message = self._last_progress
         self._running.progress(done, total, original_message if message is None else message)
 
-    def spawn(self, call: Call[object] | Iterable[Call[object]], stage: str = "") -> None:
+    @overload
+    def spawn(self, call: Call[object] | Iterable[Call[object]], stage: str = "") -> None: ...
+
+    @overload
+    def spawn(self, call: AsyncIterable[Call[object]], stage: str = "") -> Awaitable[None]: ...
+
+    def spawn(
+        self,
+        call: Call[object] | Iterable[Call[object]] | AsyncIterable[Call[object]],
+        stage: str = "",
+    ) -> Awaitable[None] | None:
         """Enqueue other jobs if this job succeeds, each exactly once.
 
-        One job can spawn 2,000,000 jobs, of 256 MiB in total after compression. A job in a pipeline
-        can spawn 900 jobs of 600 KiB. Beyond a limit, this job fails without a retry.
+        One job can spawn 2,000,000 jobs, of 256 MiB in total after compression. Beyond a limit,
+        this job fails without a retry. `app.progress` counts the new jobs at this one, and
+        cancelling this one stops them.
 
         If a new job's unique key is taken when it is enqueued, its policy applies. With "reject" or
         "keep", the new job is dropped. The current job's own key is already free, unless it has a
@@ -688,6 +711,7 @@ class Context:
         Args:
             call: a job, or an iterable of jobs. A generator is read in small parts. If this job
                 catches an error and then succeeds, the parts before the error are enqueued.
+                For an async iterable, you must await the call; otherwise this job fails.
             stage: a later stage of this job's pipeline to add the new jobs to. With "", they join
                 this job's group, and the group also waits for them.
 
@@ -697,6 +721,25 @@ class Context:
                 made from different values.
             Exception: whatever a `before_enqueue` hook raises; the job is not spawned.
         """
+        if isinstance(call, Iterable) or not isinstance(call, AsyncIterable):
+            self._spawn_calls(call, stage)
+            return None
+        self._running.unawaited_spawns += 1
+        return self._spawn_async(call, stage)
+
+    async def _spawn_async(self, calls: AsyncIterable[Call[object]], stage: str) -> None:
+        try:
+            some_calls = []
+            async for call in calls:
+                some_calls.append(call)
+                if len(some_calls) == _SPAWNED_AT_ONCE:
+                    self._spawn_calls(some_calls, stage)
+                    some_calls = []
+            self._spawn_calls(some_calls, stage)
+        finally:
+            self._running.unawaited_spawns -= 1
+
+    def _spawn_calls(self, call: Call[object] | Iterable[Call[object]], stage: str) -> None:
         is_batch = isinstance(call, Iterable)
         # Each is checked as it arrives, because Django's `task.call(...)` has already run its task.
         remaining_calls = map(checked_call, call if isinstance(call, Iterable) else (call,))

@@ -72,6 +72,8 @@ lazy from coord.workers.functions.publications import (
     follow_stream,
     read_state,
 )
+lazy from coord.workers.jobs.families.counts import RunProgress
+lazy from coord.workers.jobs.queries.descendants import as_report, count_descendants
 lazy from coord.workers.jobs.queries.lookup import find_moved
 lazy from coord.workers.jobs.queries.status import JobStatus
 lazy from coord.workers.jobs.queries.waits import IndexedOutcome, time_limit
@@ -185,6 +187,8 @@ class AsyncJobHandle[R]:
 
     async def cancel(self, reason: str = "", *, now: bool = False) -> State:
         """Cancel a waiting job immediately, or ask a running job to stop.
+
+        This also stops the jobs that it has spawned, at any depth, even if it has succeeded.
 
         Args:
             reason: stored as the `cause` of the job's outcome.
@@ -348,14 +352,53 @@ class AsyncJobHandle[R]:
     async def progress(self) -> Progress | None:
         """Return `done`, `total` and `message` from the job's last `ctx.progress` call.
 
-        Returns None if the job has reported nothing, or is neither running nor snoozed.
+        Without such a report, these are the counts of `descendants`. Returns None if there is
+        neither. The job's own report is only available while it is running or snoozed.
         """
+        if report := await self._read_report():
+            return report
+        try:
+            return as_report(await self.descendants())
+        except UnknownJob:
+            return None
+
+    async def descendants(self) -> RunProgress | None:
+        """Count the jobs that this job has spawned or has as children, at any depth.
+
+        The counts are kept as long as the job's result. Returns None if there are no such jobs, if
+        they are counted at a job that has started this one, or if the role is limited to queues.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+        """
+        return await count_descendants((await self._get_store()).job_space, await self.status())
+
+    async def continue_descendants(
+        self, *, failed: bool = False, interrupted: bool = False
+    ) -> None:
+        """Start the spawned jobs that `cancel` has stopped. No job that has succeeded runs again.
+
+        Args:
+            failed: retry only the failed jobs instead. Stopped jobs then stay stopped.
+            interrupted: likewise, repeat only the jobs that were cancelled while they ran. They
+                may have had their effect already.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+            Refused: it has no such jobs, or another job has started it. Nothing was done.
+        """
+        refuse_in_body("continue_descendants")
+        store = await self._get_store()
+        await store.continue_descendants(self.id, failed=failed, interrupted=interrupted)
+
+    async def _read_report(self) -> Progress | None:
+        """Return the job's last `ctx.progress` call."""
         store = await self._get_store()
         kv = only(await store.client.get(store.places.progress + str(self.id).encode()))
         if kv is None:
             status = await store.find(self.id)
             if status is not None and status.id != self.id:  # it was moved
-                return await AsyncJobHandle[R](store, status.id, codecs=self.codecs).progress()
+                return await AsyncJobHandle[R](store, status.id, codecs=self.codecs)._read_report()
             job = status.job if status is not None and status.ending is None else None
             report = Progress(*job.progress) if job is not None and job.progress else None
         else:
@@ -482,6 +525,8 @@ class JobHandle[R]:
 
     def cancel(self, reason: str = "", *, now: bool = False) -> State:
         """Cancel a waiting job immediately, or ask a running job to stop.
+
+        This also stops the jobs that it has spawned, at any depth, even if it has succeeded.
 
         Args:
             reason: stored as the `cause` of the job's outcome.
@@ -633,10 +678,38 @@ class JobHandle[R]:
     def progress(self) -> Progress | None:
         """Return `done`, `total` and `message` from the job's last `ctx.progress` call.
 
-        Returns None if the job has reported nothing, or is neither running nor snoozed.
+        Without such a report, these are the counts of `descendants`. Returns None if there is
+        neither. The job's own report is only available while it is running or snoozed.
         """
         progress: Progress | None = self._wait(self._handle.progress())
         return progress
+
+    def descendants(self) -> RunProgress | None:
+        """Count the jobs that this job has spawned or has as children, at any depth.
+
+        The counts are kept as long as the job's result. Returns None if there are no such jobs, if
+        they are counted at a job that has started this one, or if the role is limited to queues.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+        """
+        counts: RunProgress | None = self._wait(self._handle.descendants())
+        return counts
+
+    def continue_descendants(self, *, failed: bool = False, interrupted: bool = False) -> None:
+        """Start the spawned jobs that `cancel` has stopped. No job that has succeeded runs again.
+
+        Args:
+            failed: retry only the failed jobs instead. Stopped jobs then stay stopped.
+            interrupted: likewise, repeat only the jobs that were cancelled while they ran. They
+                may have had their effect already.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+            Refused: it has no such jobs, or another job has started it. Nothing was done.
+        """
+        refuse_in_body("continue_descendants")
+        self._wait(self._handle.continue_descendants(failed=failed, interrupted=interrupted))
 
     def _refuse_to_block_loop(self, method: str) -> None:
         async_alternative = (

@@ -1,14 +1,30 @@
 """The part of a job's status that a web application can show to the job's owner."""
 
-from typing import Any, Literal, TypedDict, cast
+from typing import Any, Literal, NotRequired, TypedDict, cast
 
 from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.jobs.states import ENDED, State
 lazy from coord.recipes.progress import Progress
-lazy from coord.workers.jobs.queries.child_progress import read_child_progress
+lazy from coord.workers.jobs.families.counts import RunProgress
+lazy from coord.workers.jobs.queries.descendants import as_report, count_descendants
 lazy from coord.workers.jobs.queries.status import JobStatus
 
 ProgressState = Literal["waiting", "running", "done", "dead", "cancelled", "expired"]
+
+
+class DescendantCounts(TypedDict):
+    """The fields of `RunProgress`, without the error."""
+
+    total: int
+    waiting: int
+    running: int
+    retrying: int
+    done: int
+    failed: int
+    interrupted: int
+    stopped: int
+    cancelled: int
+    left_ms: int | None
 
 
 class JobProgress(TypedDict):
@@ -16,38 +32,57 @@ class JobProgress(TypedDict):
 
     Attributes:
         state: "waiting", "running", "done", "dead" (failed permanently), "cancelled" or "expired".
-            A job may be waiting for a relay, a worker, a limit, its start time, a retry or its
-            children.
-        done: the first number of the job's last `ctx.progress` call. For a durable function that
-            has made none, the number of children that have ended.
-        total: the second number, or the number of children. Both are 0 if there is neither a report
-            nor a child, and after the job has ended.
+            A job may be waiting for a relay, a worker, a limit, its start time or a retry. A
+            durable function is also running while one of its descendants is. A job is "done" when
+            it has succeeded itself, even if its spawned jobs still wait.
+        done: the first number of the unfinished job's last `ctx.progress` call. Without one, the
+            number of its descendants that have succeeded.
+        total: the second number, or the number of descendants. Both are 0 if there is neither.
+        descendants: the counts of the jobs that it has spawned or has as children, at any depth,
+            as in `RunProgress`. The key is missing if there are none.
     """
 
     state: ProgressState
     done: int
     total: int
+    descendants: NotRequired[DescendantCounts]
 
 
 async def read_progress(handle: AsyncJobHandle[Any]) -> JobProgress:
     """Return the state and progress of a job; raise UnknownJob if it does not exist."""
     status = await handle.status()
-    report = await read_shown_progress(handle, status)
+    report, counts = await read_shown_progress(handle, status)
     if report is None and status.state is State.RUNNING:
         status = await handle.status()  # it may have ended meanwhile, which deletes its report
-    state = status.state
-    if state in ENDED:
-        return JobProgress(state=cast("ProgressState", state.label), done=0, total=0)
-    return JobProgress(
-        state="running" if state is State.RUNNING else "waiting",
+        if status.state in ENDED:
+            report, counts = await read_shown_progress(handle, status)
+    state: ProgressState = "running" if is_working(status, counts) else "waiting"
+    progress = JobProgress(
+        state=cast("ProgressState", status.state.label) if status.state in ENDED else state,
         done=report.done if report else 0,
         total=report.total if report else 0,
     )
+    if counts is not None:
+        progress["descendants"] = describe_counts(counts)
+    return progress
 
 
-async def read_shown_progress(handle: AsyncJobHandle[Any], status: JobStatus) -> Progress | None:
-    """Return the job's own report, or else the progress of its children."""
-    if status.state in ENDED:
-        return None
-    job_space = (await handle._get_store()).job_space
-    return await handle.progress() or await read_child_progress(job_space, status)
+def is_working(status: JobStatus, counts: RunProgress | None) -> bool:
+    """Tell whether a job runs, or is unfinished while one of its descendants runs."""
+    has_running_descendant = counts is not None and counts.running > 0
+    return status.state is State.RUNNING or (status.state not in ENDED and has_running_descendant)
+
+
+def describe_counts(counts: RunProgress) -> DescendantCounts:
+    """Return the counts as a dict that can be shown to the job's owner."""
+    names = DescendantCounts.__annotations__
+    return cast("DescendantCounts", {name: getattr(counts, name) for name in names})
+
+
+async def read_shown_progress(
+    handle: AsyncJobHandle[Any], status: JobStatus
+) -> tuple[Progress | None, RunProgress | None]:
+    """Return the job's own report or else that of its descendants, and their counts."""
+    report = None if status.state in ENDED else await handle._read_report()
+    counts = await count_descendants((await handle._get_store()).job_space, status)
+    return report or as_report(counts), counts

@@ -5,6 +5,7 @@ keys                  the layout of all keys
 store, job_space      `JobStore`, and the client, keys and clock that all its parts share
 fields/               the values in a job's fields, such as names, headers and tracebacks (no I/O)
 calls/                a job before it is enqueued: its options and their checks (no I/O)
+families/             a job and the jobs that it has started: their index, counts and stops
 lifecycle/            each change of a job's state as a transaction
 queries/              finding, listing and awaiting jobs
 operations/           enqueuing, changing and removing jobs

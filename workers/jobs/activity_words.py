@@ -7,6 +7,7 @@ ACTION_WORDS = {
     "cancel": "Cancelled",
     "cancel backfill": "Cancelled the backfill of",
     "conflict": "Found an edit that conflicts with the declaration of",
+    "continue": "Continued the spawned jobs of",
     "continue run": "Continued a run of",
     "delete": "Deleted",
     "drain": "Drained",

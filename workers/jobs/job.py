@@ -20,6 +20,7 @@ from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.encoded import START as ENCODED_START
 from coord.workers.jobs.fields.failing import Failing
+from coord.workers.jobs.fields.lineage import NO_LINEAGE, Branch, Lineage
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.fields.private_fields import public_fields, without_private
 from coord.workers.jobs.fields.stage_note import StageNote
@@ -357,7 +358,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     _applies_job_options: bool = False  # see `durable.Mark`
     _patience_end_unix_ms: int = 0  # set by its schedule
     _stage_note: StageNote | None = None
-    _spawned_in: str = ""  # a `run_jobs.run_key`
+    _spawned_in: str = ""  # a family; see `families.membership`
     _declared_key: Annotated[str, Since(9)] = ""  # see `claiming.scheduled_keys`
     _resumed_revision: int = 0  # it passes earlier stops
     _unanswered_unix_ms: Annotated[int, Since(9, is_optional=True)] = 0  # see `unanswered`
@@ -365,6 +366,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     _failing: Annotated[Failing | None, Since(9, is_optional=True)] = None
     # The number of the snooze in which it waits for jobs whose failure it catches.
     _catching_snooze: Annotated[int, Since(9, is_optional=True)] = 0
+    _lineage: Annotated[Lineage, Since(9, is_optional=True)] = NO_LINEAGE
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         retry_for: Duration = ALIAS
@@ -501,6 +503,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     _type_note: str = ""  # of the result
     _type_notes: dict[str, str] | None = None  # of `args`
     _has_read_key: bool = False  # only for a job whose end is recorded
+    _branch: Annotated[Branch | None, Since(9, is_optional=True)] = None
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield (name, value) pairs, so that `dict(outcome)` can be serialized as JSON."""

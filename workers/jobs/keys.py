@@ -57,7 +57,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/@count/done/Q/SEQ    a recent success in such a queue           value: item, Unix ms
     group/@opening/SCHEDULE/   what the stages of its runs have counted; see `gates.windows`
     group/@partition/Q/        the jobs of a queue by partition; see `partition_records`
-    group/@spawned/            the jobs that runs have spawned, and fan-outs; see `run_jobs`
+    group/@spawned/            the members of families, and fan-outs; see `families.index`
     group/@restart/PERIOD/ID/REV   a job or pipeline was restarted        value: Restart
     flow/ID/record/NAME        a call of a durable function               value: Record
     flow/ID/note/NAME/N/CHILD  a job that such a call has enqueued, until the call is recorded
@@ -75,6 +75,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     awaited/ID                 the jobs that a durable function has last waited for
     awaited/@retry/ID          the dead job whose retry wakes a suspended function   value: ID
     awaited/@copy/ID/FAMILY/JOB   a request for a copy; see `shared_outcomes`   value: call
+    cancel/ID/spawned          asks the steward to stop what a job has started   value: the reason
     cancel/undo/ID             a request to cancel and undo a durable job   value: UserAction
     outbox/ROW/ID              the receipt for a row of an outbox, under a lease for its time
     outbox/ahead/HASH/TIME/ID  a row with this unique key was enqueued ahead of the relay
@@ -126,6 +127,7 @@ from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS, ORDER_LIMITS
 from coord.workers.jobs.job import JobId
 
 SPACE_DEFAULT = b"coord/"
+STOP_REQUEST = b"/spawned"
 
 
 def _prefixed_field(name: str) -> Any:
@@ -228,6 +230,10 @@ class Places:
         """Return the key that requests the cancellation of a running job."""
         return self.cancels + str(job).encode()
 
+    def stop_request(self, job: JobId) -> bytes:
+        """Return the key that asks the steward to stop the jobs that a job has started."""
+        return self.cancel(job) + STOP_REQUEST
+
     @property
     def cancels(self) -> bytes:
         """The prefix of all requests to cancel jobs."""
@@ -324,7 +330,7 @@ class Places:
 
     @property
     def spawned(self) -> bytes:
-        """The prefix of fan-outs, and of the index of the jobs that runs have spawned."""
+        """The prefix of fan-outs, and of the indexes of families."""
         return self.groups + b"@spawned/"
 
     def day_signals(self, schedule: str) -> bytes:

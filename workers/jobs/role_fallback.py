@@ -6,7 +6,7 @@ A custom role may lack access to:
 - The entries of retries that wait for their turn, which then wait for their timers.
 - The index of jobs that have stepped aside, whose readers check each entry.
 - The outcomes of runs, which are then read from their jobs.
-- The index of a run's spawned jobs, whose progress then counts the job as waiting.
+- The index of a family, which counts the job as waiting until the steward's daily repair.
 - The event log, while it has no subscribers. With subscribers, the transaction is refused, unless
   the event can be logged under the job's queue.
 - The waiting line of an order key, which lists the unfinished jobs with that key. Its keys name no
@@ -93,7 +93,7 @@ async def _drop_optional_ops(
         lambda op: _is_write_under(op, places.turns),
         # The outcome of a scheduled run.
         lambda op: _has_condition_on(op, runs_prefix),
-        # Updates of the index of spawned jobs.
+        # Updates of the index of a family.
         lambda op: _has_condition_on(op, places.spawned),
         lambda op: _is_line_deletion(op, places),
         # Restart notes. Roles that were written before these existed must still be able to retry.

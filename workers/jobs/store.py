@@ -16,6 +16,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import UnknownJob
+from coord.workers.jobs.families.stops import resume, select_kind
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.depth import TOO_DEEP, is_too_deep
 from coord.workers.jobs.interfaces import JobClient
@@ -32,7 +33,7 @@ from coord.workers.jobs.operations import (
     wakeup,
 )
 from coord.workers.jobs.operations.ids import is_row_id, parse_job_id, resolved
-from coord.workers.jobs.queries import listing, lookup, queues, waits
+from coord.workers.jobs.queries import descendants, listing, lookup, queues, waits
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.queries.status import JobStatus
@@ -233,6 +234,9 @@ class JobStore:
 
         A durable function that has started is woken, and undoes its work first.
 
+        This also stops the jobs that the job has spawned, at any depth, even if it has succeeded.
+        `continue_descendants` starts them again.
+
         Args:
             job_id: the job.
             reason: stored as the `cause` of its outcome.
@@ -249,6 +253,30 @@ class JobStore:
         return await cancellation.cancel(
             self.job_space, await resolved(self.job_space, job_id), reason, now, by
         )
+
+    @recorded("job", "continue", is_rare=True)
+    async def continue_descendants(
+        self, job_id: JobId | str, *, failed: bool = False, interrupted: bool = False, by: str = ""
+    ) -> None:
+        """Start the spawned jobs that a cancellation has stopped, with their original arguments.
+
+        No job that has succeeded runs again. A worker enqueues the jobs in the background.
+
+        Args:
+            job_id: the job that has started them.
+            failed: retry only the failed jobs instead. Stopped jobs then stay stopped.
+            interrupted: likewise, repeat only the jobs that were cancelled while they ran. They
+                may have had their effect already.
+            by: see `cancel`.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+            Refused: it has no such jobs, or another job has started it. Nothing was done.
+        """
+        kind = select_kind(failed=failed, interrupted=interrupted)
+        status = await lookup.find_moved(self.job_space, await resolved(self.job_space, job_id))
+        family, progress = await descendants.find_resumable(self.job_space, status, kind)
+        await resume(self.job_space, family, progress, kind)
 
     @recorded("job")
     async def move(

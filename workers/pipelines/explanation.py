@@ -26,7 +26,7 @@ from coord.workers.gates.conditions import (
 from coord.workers.jobs.calls.order import dead_heads, order_limit
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.encoded import describe_encoded_args, describe_encoded_values
-from coord.workers.jobs.fields.names import ORDER_LIMITS
+from coord.workers.jobs.fields.names import ORDER_LIMITS, SPAWNING_QUEUE
 from coord.workers.jobs.job import JobId, decode_job, decode_outcome, own_args, plain_value
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.lookup import range_replies
@@ -136,6 +136,7 @@ async def count_open_by_queue(job_space: JobSpace, pipeline: str, stage: str) ->
         reply = await job_space.client.get(queue_prefix, prefix=True, count_only=True)
         counts[queue.decode(errors="replace")] = reply.count
         start = ops.prefix_end(queue_prefix)
+    counts.pop(SPAWNING_QUEUE, None)
     return counts
 
 

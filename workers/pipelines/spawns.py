@@ -1,16 +1,18 @@
 """Jobs that a running job adds to its own stage, or to a later stage that its stage feeds.
 
 They are added in the transaction that completes the running job, so a stage never seems to have
-ended while jobs are still being added. Jobs for a later stage are stored as a page, and wait for
-its gate.
+ended while jobs are still being added. If they are too many for that, their fan-out keeps the stage
+open. Jobs for a later stage are stored as a page, and wait for its gate.
 """
+
+from collections.abc import Sequence
 
 import msgspec
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import TxnOp
-from coord.workers.jobs.calls.new_job import WhenTaken
+from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.fields.fillings import digest_in, template_hash
 from coord.workers.jobs.fields.headers import LENT_KEY, SCHEDULE_RULE, STAGE_KEY
 from coord.workers.jobs.fields.type_notes import without_notes
@@ -77,6 +79,25 @@ def fed_pages(places: Places, job: Job) -> list[bytes]:
         if pipeline_and_stage
         else []
     )
+
+
+def add_to_later_stages(
+    places: Places, own_group: str, spawned: Sequence[NewJob]
+) -> tuple[list[NewJob], list[TxnOp]]:
+    """Return the spawned jobs to enqueue now, and operations that add the rest to their stages."""
+    immediate_jobs: list[NewJob] = []
+    staged_jobs: dict[object, NewJob] = {}
+    for index, new_job in enumerate(spawned):
+        if new_job.job.group in ("", own_group):
+            immediate_jobs.append(new_job)
+            continue
+        page = (new_job.job.group, new_job.job.unique or index)
+        if page not in staged_jobs or new_job.when_taken.prefers_later:
+            staged_jobs[page] = new_job
+    return immediate_jobs, [
+        adding(places, new_job.queue, new_job.priority, new_job.job, new_job.when_taken)
+        for new_job in staged_jobs.values()
+    ]
 
 
 def adding(

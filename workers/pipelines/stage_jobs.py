@@ -12,6 +12,7 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.fields.names import SPAWNING_QUEUE
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, encode_outcome
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.transitions import (
@@ -63,12 +64,14 @@ class StageJobs:
         """Cancel waiting jobs immediately, and ask the workers of running jobs to stop them.
 
         Returns:
-            The jobs whose workers were asked.
+            The jobs whose workers were asked, and the fan-outs.
 
         Raises:
             NotLeader: this process is no longer the steward.
         """
-        requested_ids: list[str] = []
+        # A fan-out continues, so that a retry finds all its jobs. Each is cancelled as it arrives.
+        requested_ids = [name for name in jobs if name.startswith(f"{SPAWNING_QUEUE}:")]
+        jobs = [name for name in jobs if name not in requested_ids]
         for offset in range(0, len(jobs), JOBS_AT_ONCE):
             names = jobs[offset : offset + JOBS_AT_ONCE]
             statuses = await asyncio.gather(

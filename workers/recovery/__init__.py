@@ -3,7 +3,7 @@
 retry       retries a dead job
 bulk_retry  the stricter checks for a job that was selected in bulk
 restore     restores a job that was cancelled or purged by mistake
-run_jobs    enqueues the stopped or failed jobs that a schedule's run has spawned
+families    enqueues the stopped or failed members of a family
 
 Automatic retries of a failed attempt are in `coord.workers.worker.committing`.
 """

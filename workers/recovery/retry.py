@@ -6,6 +6,9 @@ The released method `JobStore.replay` delegates to this module, which is the onl
 the job framework. An import contract keeps this module from depending on `JobStore` in turn.
 """
 
+from attrs import evolve
+from msgspec.structs import replace
+
 from coord.client import ops
 from coord.protocol.requests import (
     Compare,
@@ -64,6 +67,11 @@ async def replay(job_space: JobSpace, job_id: JobId, by: str = "", *, force: boo
             # A run may wait for a worker again. A durable function must be able to finish.
             keeps_expiry = bool(guards) and not job_status.job.is_durable
             expires_unix_ms = job_status.job.expires_unix_ms if keeps_expiry else 0
+            if job_status.job._spawned_in:  # a retry passes the stops of its family
+                revision = (await job_space.client.txn()).revision
+                job_status = evolve(
+                    job_status, job=replace(job_status.job, _resumed_revision=revision)
+                )
             txn = await build_resume_txn(job_space, job_status, expires_unix_ms=expires_unix_ms)
             compare = (*txn.compare, *guards)
             reply = await send(

@@ -19,10 +19,10 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NoBackfill, UnknownSchedule
 from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.families.counts import read_progress
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import TRIES_MAX
 from coord.workers.jobs.operations.purge import newest_first, read_order_limits
-from coord.workers.jobs.queries.run_progress import read_progress
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.schedules.edits.edits import EditAuthor, EditContext
 from coord.workers.schedules.manual_runs.backfills import set_backfill_paused

@@ -7,7 +7,8 @@ due, spawns    the chores for delayed jobs and for pending spawns
 retry_turns    keeps due retries from overtaking newer jobs; a part of `due`
 failing_jobs   the chore that wakes retries when their outage ends
 fan_outs       the chore that enqueues large numbers of spawned jobs
-run_jobs       the chore that cleans up the index of the jobs that runs have spawned
+families       the chore that cleans up and repairs the indexes of families
+family_stops   the chore that cancels the jobs to which a stop applies
 receipts       the chore that keeps the ids of outbox rows valid
 log_retention  the chore that deletes stored logs
 """

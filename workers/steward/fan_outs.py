@@ -1,6 +1,6 @@
 """The chore that enqueues the jobs of fan-outs; see `jobs.operations.fan_outs`.
 
-A fan-out waits while its run is stopped, and while a quota is full. That of a schedule's run also
+A fan-out waits while a stop applies to it, and while a quota is full. That of a schedule's run also
 keeps only WINDOW_BATCHES in the queue if its jobs start in their order anyway. A stop then has few
 jobs to cancel, and other jobs of the queue or limit do not wait behind a million.
 """
@@ -8,7 +8,7 @@ jobs to cancel, and other jobs of the queue or limit do not wait behind a millio
 import asyncio
 import zlib
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import accumulate
 
 import msgspec
@@ -28,13 +28,11 @@ from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.admission.quota_usage import measure, read_quotas
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.families.index import FamilyKeys, FanOut, decode_fan_out, with_new_expiry
+from coord.workers.jobs.families.membership import is_run_key
 from coord.workers.jobs.job import rank
-from coord.workers.jobs.lifecycle.run_jobs import (
-    FanOut,
-    SpawnedKeys,
-    decode_fan_out,
-    with_new_expiry,
-)
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.operations import fan_outs
 from coord.workers.jobs.operations.fan_outs import PagedJob
 from coord.workers.jobs.queries.lookup import range_replies
@@ -45,6 +43,9 @@ WINDOW_BATCHES = 8
 QUOTA_PAUSE_MS = 250
 ERROR_PAUSE_MS = 1_000
 
+type AddToStages = Callable[[Places, str, Sequence[NewJob]], tuple[list[NewJob], list[TxnOp]]]
+"""See `pipelines.spawns.add_to_later_stages`, which is in a higher layer."""
+
 log = EventLog("steward")
 
 
@@ -53,13 +54,14 @@ class FanOutChore:
 
     name = "fan-outs"
 
-    def __init__(self, timer: Timer) -> None:
+    def __init__(self, timer: Timer, add_to_stages: AddToStages) -> None:
         self._timer = timer
+        self._add_to_stages = add_to_stages
 
     async def run(self, tenure: Tenure) -> None:
         """Enqueue the jobs of all fan-outs until cancelled."""
         turn = asyncio.Lock()
-        prefix = SpawnedKeys(tenure.places).folder("fan-out")
+        prefix = FamilyKeys(tenure.places).folder("fan-out")
         async with Mirror(tenure.client, prefix) as mirror, asyncio.TaskGroup() as group:
             tasks: dict[bytes, asyncio.Task[None]] = {}
             changed_keys = [*mirror.keys]
@@ -69,7 +71,7 @@ class FanOutChore:
                         tasks.pop(key).cancel()
                     elif key in mirror.keys and (key not in tasks or tasks[key].done()):
                         tasks[key] = group.create_task(
-                            _Release(tenure, self._timer, turn, key).run()
+                            _Release(tenure, self._timer, turn, key, self._add_to_stages).run()
                         )
                 changed_keys = [event.kv.key for event in await mirror.change()]
 
@@ -77,15 +79,25 @@ class FanOutChore:
 class _Release:
     """Enqueues the jobs of one fan-out. `turn` is shared, so that two do not fill one quota."""
 
-    def __init__(self, tenure: Tenure, timer: Timer, turn: asyncio.Lock, key: bytes) -> None:
+    def __init__(
+        self,
+        tenure: Tenure,
+        timer: Timer,
+        turn: asyncio.Lock,
+        key: bytes,
+        add_to_stages: AddToStages,
+    ) -> None:
+        self._add_to_stages = add_to_stages
         self._tenure = tenure
         self._client = tenure.client
         self._places = tenure.places
         self._timer = timer
         self._turn = turn
         self._key = key
-        self._keys = SpawnedKeys(tenure.places)
-        self._run = self._keys.run_in(key)
+        self._keys = FamilyKeys(tenure.places)
+        self._family = self._keys.family_in(key)
+        self._stops = self._keys.stop(self._family or "/")
+        self._continuation = self._keys.resume(self._family, "stopped")
         self._page: tuple[bytes, list[bytes]] = (b"", [])
         self._window = deque[tuple[str, bytes, int]]()
         """The queue, the common prefix of the items, and the size of the last batches."""
@@ -102,28 +114,30 @@ class _Release:
                 log.warning("cannot enqueue spawned jobs yet", key=self._key, error=str(error))
                 await self._timer.until(self._timer.now_unix_ms() + ERROR_PAUSE_MS)
 
-    @property
-    def _holds(self) -> list[bytes]:
-        """The keys that hold the fan-out back. Stopped jobs return first, to keep their order."""
-        return [self._keys.stop(self._run), self._keys.resume(self._run, "stopped")]
-
     async def _step(self) -> bool:
         """Enqueue one batch, or wait for something; return whether the fan-out still existed."""
-        keys = [self._key, self._keys.continued(self._run), *self._holds]
-        reply = await self._client.txn(success=[*map(ops.get, keys)])
-        kv, continued, *holds = map(only, reply.replies)
+        reads = [
+            *map(ops.get, (self._key, self._keys.continued(self._family), self._continuation)),
+            ops.get(self._stops, prefix=True),
+        ]
+        reply = await self._client.txn(success=reads)
+        *key_replies, stops = range_replies(reply)
+        kv, continued, continuation = map(only, key_replies)
         if kv is None:
             return False
         fan_out = decode_fan_out(kv.value)
-        if any(holds):
+        stops_by_key = {stop.key: stop for stop in stops.kvs}
+        # Stopped jobs return first, to keep their order.
+        if continuation or fan_out.find_stop(self._keys, self._family, stops_by_key):
             self._page = (b"", [])
             await self._unmark(fan_out)
-            await first_of(*(self._wait_for_events(key, reply.revision) for key in self._holds))
+            prefixes = (self._stops, self._continuation)
+            await first_of(*(self._wait_for_events(prefix, reply.revision) for prefix in prefixes))
         elif len(self._window) >= WINDOW_BATCHES:
             await self._wait_for_oldest_batch()
         else:
             async with self._turn:
-                has_room = await self._enqueue_batch(kv, fan_out, continued)
+                has_room = await self._enqueue_batch(kv, fan_out, continued, reply.revision)
             if not has_room:
                 if any([await self._is_gated(queue) for queue in fan_out.functions]):
                     await self._unmark(fan_out)  # only a batch of the gate can make room
@@ -131,7 +145,7 @@ class _Release:
         return True
 
     async def _enqueue_batch(
-        self, kv: KeyValue, fan_out: FanOut, continued: KeyValue | None
+        self, kv: KeyValue, fan_out: FanOut, continued: KeyValue | None, revision: int
     ) -> bool:
         """Try to enqueue the next jobs; return False if a quota has no room for any."""
         batches = await self._read_page(fan_out)
@@ -139,6 +153,7 @@ class _Release:
         if not (count := await self._count_fitting(remaining_jobs)):
             return False
         new_jobs = [_prepare(paged, continued) for paged in remaining_jobs[:count]]
+        new_jobs, stage_ops = self._add_to_stages(self._places, fan_out.group, new_jobs)
         queues = sorted({new_job.queue for new_job in new_jobs})
         limit_keys = [self._places.queue(queue).limit for queue in queues]
         limits = await read_keys(self._client, limit_keys)
@@ -146,9 +161,10 @@ class _Release:
         conditions = [
             ops.modified(kv.key, "==", kv.mod_revision),
             ops.modified(
-                self._keys.continued(self._run), "==", continued.mod_revision if continued else 0
+                self._keys.continued(self._family), "==", continued.mod_revision if continued else 0
             ),
-            *map(ops.missing, self._holds),
+            unchanged_since(self._stops, revision),
+            ops.missing(self._continuation),
             *(
                 ops.exists(key) if limit else ops.missing(key)
                 for key, limit in zip(limit_keys, limits, strict=True)
@@ -158,11 +174,11 @@ class _Release:
         steps = fan_outs.build_release_ops(self._places, new_jobs, limited_queues, now_unix_ms)
         rest = _advance(fan_out, count, len(remaining_jobs), len(batches))
         reply = await self._client.txn(
-            [self._tenure.guard(), *conditions], [*steps, *self._build_cursor_ops(rest)]
+            [self._tenure.guard(), *conditions], [*steps, *stage_ops, *self._build_cursor_ops(rest)]
         )
         if not reply.succeeded:
             await self._commit()  # raises if the cause is the end of the term
-        elif self._run and fan_out.is_uniform:
+        elif is_run_key(self._family) and fan_out.is_uniform:
             items = f"{rank(new_jobs[0].priority)}{reply.revision:016x}".encode()
             self._window.append((queues[0], items, count))
         return True
@@ -216,7 +232,7 @@ class _Release:
         await first_of(
             *(self._wait_for_events(prefix, reply.revision, deletions) for prefix in prefixes),
             self._wait_for_events(queue_keys.shut, reply.revision),
-            self._wait_for_events(self._keys.stop(self._run), reply.revision),
+            self._wait_for_events(self._stops, reply.revision),
         )
 
     async def _wait_for_events(self, prefix: bytes, revision: int, deletions: int = 0) -> None:
@@ -249,7 +265,8 @@ def _prepare(paged: PagedJob, continued: KeyValue | None) -> NewJob:
     if continued is None:
         return new_job
     job = with_new_expiry(new_job.job, int(continued.value))
-    return replace(new_job, job=replace(job, _resumed_revision=continued.mod_revision))
+    revision = max(job._resumed_revision, continued.mod_revision)
+    return replace(new_job, job=replace(job, _resumed_revision=revision))
 
 
 def _advance(fan_out: FanOut, count: int, left_in_batch: int, batches: int) -> FanOut:

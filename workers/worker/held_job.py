@@ -25,6 +25,7 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.flows.recorder import FlowClaim
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.jobs.families.index import FanOut
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.encoded import end_of_text
 from coord.workers.jobs.fields.tracebacks import with_last_error
@@ -43,7 +44,6 @@ from coord.workers.jobs.job import wait_ms as wait_ms
 from coord.workers.jobs.lifecycle import attempts, retry_time, unanswered
 from coord.workers.jobs.lifecycle.attempts import LOST as LOST
 from coord.workers.jobs.lifecycle.durable import undo_advice
-from coord.workers.jobs.lifecycle.run_jobs import FanOut
 from coord.workers.jobs.lifecycle.uncancel import save_job
 from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.jobs.states import State
@@ -615,7 +615,7 @@ def _decide_success(held: HeldJob, outcome: Finished, worker: str, now_unix_ms: 
         return End(job_outcome, None, outcome.spawned, fan_out=outcome.fan_out)
     item_counts, pages = zip(*outcome.pages, strict=True)
     job_outcome = msgspec.structs.replace(job_outcome, pages=item_counts)
-    return End(job_outcome, spawned=outcome.spawned, pages=pages)
+    return End(job_outcome, spawned=outcome.spawned, pages=pages, fan_out=outcome.fan_out)
 
 
 def _end_of_sleep(held: HeldJob, due_unix_ms: int, now_unix_ms: int) -> int:

@@ -9,6 +9,7 @@ _IN_OTHER_MODULES = {
     "cancel": "job_actions:cancel",
     "check": "job_check:check",
     "codecs": "job_codecs:codecs",
+    "continue": "job_actions:continue_",
     "delete": "job_actions:delete",
     "find": "job_history:find",
     "history": "job_history:history",

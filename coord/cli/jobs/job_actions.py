@@ -5,7 +5,9 @@ from collections.abc import Sequence
 import click
 
 from coord.cli.jobs.parts.confirmation import (
+    FAILED_JOBS,
     FORCE_RETRY,
+    INTERRUPTED_JOBS,
     YES,
     announce,
     confirm_for_jobs,
@@ -15,6 +17,7 @@ from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_result, write_out
 from coord.errors import Refused
+from coord.workers.jobs.families.stops import select_kind
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.purge import end_each
@@ -46,6 +49,7 @@ async def cancel(
     """Cancel jobs.
 
     Waiting jobs are cancelled immediately. For a running job, coord asks its worker to stop it.
+    The jobs that a job has spawned are stopped too, even if it has succeeded.
 
     Prints each ID and its state: cancelled, running (the worker was asked to stop it), or the final
     state of a job that had already ended. A durable function runs its undos before it ends, unless
@@ -68,6 +72,32 @@ async def cancel(
         _print_state(job_id, await store.cancel(job_id, reason, now=now), form)
 
     await end_each(store.job_space, wanted, cancel_one)
+
+
+@click.command(name="continue")
+@click.argument("job_id", type=JOB_ID, metavar="ID")
+@FAILED_JOBS
+@INTERRUPTED_JOBS
+@write_out()
+@with_job_store
+async def continue_(
+    store: JobStore, form: Format, job_id: JobId, failed: bool, interrupted: bool
+) -> None:
+    """Start the spawned jobs that a cancellation has stopped.
+
+    They keep their arguments, and finished jobs do not run again. `coord job show` shows the
+    progress.
+
+    \b
+    Example:
+        coord job continue default:5000000000000012a0000
+        coord job continue default:5000000000000012a0000 --failed
+    """
+    await store.continue_descendants(job_id, failed=failed, interrupted=interrupted)
+    kind = select_kind(failed=failed, interrupted=interrupted)
+    print_result(
+        form, {"id": str(job_id), "continued": kind}, f"{job_id}: starting the {kind} jobs"
+    )
 
 
 @click.command(name="retry")

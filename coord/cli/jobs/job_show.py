@@ -17,12 +17,14 @@ from coord.workers.formatting.job_text import (
     job_lines,
     job_row,
 )
+from coord.workers.formatting.run_text import progress_text
 from coord.workers.functions.handle import AsyncJobHandle
-from coord.workers.functions.job_progress import read_shown_progress
+from coord.workers.functions.job_progress import describe_counts, read_shown_progress
 from coord.workers.job_reasons import reasons_of
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
+from coord.workers.jobs.queries.descendants import as_report
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
@@ -54,11 +56,12 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
     progressed_unix_ms = await _last_progress_unix_ms(store, status)
 
     async def read_json() -> object:
-        progress = await read_shown_progress(
+        progress, counts = await read_shown_progress(
             AsyncJobHandle[object](store, status.id, codecs=named_codecs()), status
         )
         details = {
             "progress": progress and dict(progress),
+            "descendants": counts and describe_counts(counts),
             "progressed_unix_ms": progressed_unix_ms,
             "journal": journal_json(view),
         }
@@ -87,13 +90,16 @@ async def _last_progress_unix_ms(store: JobStore, status: JobStatus) -> int:
 
 async def reasons(store: JobStore, found: JobStatus) -> AsyncIterator[str]:
     """Yield a line for each reason why a job waits, or its progress."""
-    if progress := await read_shown_progress(
+    progress, counts = await read_shown_progress(
         AsyncJobHandle[object](store, found.id, codecs=named_codecs()), found
-    ):
+    )
+    if progress and progress != as_report(counts):
         of = f" of {progress.total}" if progress.total else ""
         is_only_message = progress.message and not (progress.done or progress.total)
         count = "" if is_only_message else f"{progress.done}{of} "
         yield f"progress  {count}{progress.message}".rstrip()
+    if counts:
+        yield f"jobs      {progress_text(counts)}"
     if found.state not in WAITING:
         return
     async for reason in reasons_of(store.job_space, found):

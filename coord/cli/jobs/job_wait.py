@@ -21,7 +21,6 @@ from coord.workers.codecs.chain import Codecs, run_without_blocking
 from coord.workers.errors import JobFailed
 from coord.workers.formatting.job_text import result_line
 from coord.workers.functions.handle import AsyncJobHandle
-from coord.workers.functions.job_progress import read_shown_progress
 from coord.workers.jobs.job import JobId, JobOutcome, plain_result
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.states import State
@@ -142,7 +141,7 @@ class _Waiting:
             for job_id in sorted(self.open.difference(board.tasks))[:POLLED_JOBS_MAX]:
                 handle = AsyncJobHandle[object](self._store, job_id, codecs=self._codecs)
                 with suppress(CoordError):  # the wait for this job reports a lasting error
-                    if progress := await read_shown_progress(handle, await handle.status()):
+                    if progress := await handle.progress():
                         polled[job_id] = progress
             self._polled = polled
             bars.show({**polled, **self._decoded(board)})

@@ -17,6 +17,7 @@ from simulation.cluster.campaign import Outcome, run_seeds
 from simulation.cluster.report import print_campaign, print_run
 from simulation.jobs.combinations.coverage import PAIR, pair_name, table, uncovered
 from simulation.jobs.combinations.features import REFUSED, check_refused
+from simulation.jobs.combinations.job_trees import run_trees
 from simulation.jobs.combinations.operated_nights import run_operated
 from simulation.jobs.combinations.partitioned_nights import run_partitioned
 from simulation.jobs.combinations.payout_nights import run_payouts
@@ -37,6 +38,7 @@ _STORIES = {
     "unattended": run_unattended,
     "reviewed": run_reviewed,
     "payouts": run_payouts,
+    "trees": run_trees,
 }
 
 
@@ -54,6 +56,7 @@ _STORIES = {
 @click.option("--unattended", is_flag=True, help="Run nights that recompute themselves instead.")
 @click.option("--reviewed", is_flag=True, help="Approve, reject and repair nights instead.")
 @click.option("--payouts", is_flag=True, help="Pay and correct payouts through a bank instead.")
+@click.option("--trees", is_flag=True, help="Stop and continue trees of jobs instead.")
 @click.option("--versioned", is_flag=True, help="Run a night with data versions instead.")
 @click.option(
     "--previous",

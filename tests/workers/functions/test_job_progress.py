@@ -7,6 +7,7 @@ import pytest
 from coord.errors import ErrorCode, Refused
 from coord.testing.local import LocalClient
 from coord.workers import App, AsyncFlow, Done, Flow, Kit, NoRetry
+from coord.workers.steward import families
 from tests.docs.command_lines import CommandLines
 
 pytestmark = pytest.mark.quick
@@ -17,6 +18,11 @@ app = App(strict=True)
 def read_page(page: int) -> None:
     if page == 2:
         raise NoRetry("torn")
+
+
+def summarize(job_id):
+    progress = app.progress(job_id)
+    return progress["state"], progress["done"], progress["total"]
 
 
 def pages(count):
@@ -59,11 +65,11 @@ def waits_for_a_signal(flow: Flow, count: int) -> None:
 @pytest.mark.parametrize(
     ("parent", "done", "total"),
     [
-        (fan_out, 3, 5),
-        (fan_out_async, 3, 5),
-        (in_two_groups, 3, 5),
+        (fan_out, 2, 5),
+        (fan_out_async, 2, 5),
+        (in_two_groups, 2, 5),
         (reports_itself, 1, 2),
-        (waits_for_a_signal, 3, 5),
+        (waits_for_a_signal, 2, 5),
     ],
 )
 def test_progress_after_three_of_five_children_have_ended(parent, done, total):
@@ -71,9 +77,11 @@ def test_progress_after_three_of_five_children_have_ended(parent, done, total):
         job_id = parent.enqueue(5).id
         fan_out.enqueue(4)  # its children must not count
         kit.advance(seconds=210)
-        assert app.progress(job_id) == {"state": "waiting", "done": done, "total": total}
+        assert summarize(job_id) == ("waiting", done, total)
+        counts = app.progress(job_id)["descendants"]
+        assert (counts["done"], counts["failed"], counts["waiting"]) == (2, 1, 2)
         kit.advance(minutes=10)
-        assert app.progress(job_id) == {"state": "done", "done": 0, "total": 0}
+        assert summarize(job_id) == ("done", 4, 5)
 
 
 @app.job
@@ -93,10 +101,10 @@ def test_progress_stays_complete_in_the_steps_and_waits_after_a_fan_out():
     with Kit(app) as kit:
         handle = summarises.enqueue(3)
         kit.advance(minutes=10)
-        assert app.progress(handle.id) == {"state": "waiting", "done": 3, "total": 3}
+        assert summarize(handle.id) == ("waiting", 2, 3)
         handle.signal("approved")
-        assert app.progress(handle.id) == {"state": "waiting", "done": 3, "total": 3}
-        assert handle.result() == (3, 3)
+        assert summarize(handle.id) == ("waiting", 2, 3)
+        assert handle.result() == (2, 3)
 
 
 @pytest.mark.long
@@ -106,10 +114,10 @@ def test_the_commands_show_it(monkeypatch):
         kit.advance(seconds=210)
         lines = CommandLines("", [f"job show {job_id}", f"job show {job_id} -w json"])
         lines.use_kit(lambda: kit, monkeypatch)
-        assert "progress  3 of 5 child jobs have ended" in lines.run("json", job_id)
-        assert json.loads(lines.run(job=job_id))["progress"]["done"] == 3
+        assert "2 of 5 done, 2 waiting, 1 failed" in lines.run("json", job_id)
+        assert json.loads(lines.run(job=job_id))["progress"]["done"] == 2
         lines.pending.append(f"job wait {job_id} --progress --wait 1")
-        with pytest.raises(AssertionError, match="3/5 child jobs have ended"):  # it times out
+        with pytest.raises(AssertionError, match="2/5 jobs done"):  # it times out
             lines.run(job=job_id)
 
 
@@ -129,14 +137,15 @@ def test_more_children_cost_no_more_reads(monkeypatch):
             kit.run()
             patch.setattr(LocalClient, "txn", counted_txn)
             assert app.progress(job_id)["total"] == count
-    assert keys_read[3] == keys_read[1_100]
+    assert len(keys_read[3]) == len(keys_read[1_100])
+    assert max(keys_read[1_100]) <= families.MERGED_RECORDS
 
 
 def test_a_role_that_may_not_read_groups_still_gets_the_state(monkeypatch):
-    async def refuse(*_):
+    async def refuse(*_, **__):
         raise Refused("permission denied", ErrorCode.PERMISSION_DENIED)
 
-    monkeypatch.setattr("coord.workers.jobs.queries.child_progress._count_children", refuse)
+    monkeypatch.setattr("coord.workers.jobs.queries.descendants.count_family", refuse)
     with Kit(app) as kit:
         job_id = fan_out.enqueue(1).id
         kit.run()

@@ -2,8 +2,11 @@
 
 from coord.client import ops
 from coord.workers import Job
-from coord.workers.jobs.job import encode_job
-from coord.workers.jobs.lifecycle.run_jobs import SpawnedKeys, build_added_op, run_key
+from coord.workers.jobs.families.index import FamilyKeys, build_added_op
+from coord.workers.jobs.families.membership import job_family, run_key
+from coord.workers.jobs.fields.lineage import Branch
+from coord.workers.jobs.job import JobId, JobOutcome, encode_job, encode_outcome
+from coord.workers.jobs.states import State
 
 
 async def add_stopped_run(store, name: str) -> None:
@@ -11,7 +14,7 @@ async def add_stopped_run(store, name: str) -> None:
     await store.run(name)
     record = (await store.runs(name))[-1]
     run = run_key(name, record.number, record.due_unix_ms)
-    keys = SpawnedKeys(store.places.space)
+    keys = FamilyKeys(store.places.space)
     entry = keys.entries(run, "stopped") + b"mail:500000000000000010000"
     await store.client.txn(
         success=[
@@ -20,3 +23,22 @@ async def add_stopped_run(store, name: str) -> None:
             ops.put(entry, encode_job(Job("send", _spawned_in=run))),
         ]
     )
+
+
+async def add_stopped_family(jobs) -> str:
+    """Store the same for a job that no schedule has started, and return its ID."""
+    job_id = JobId("default", "500000000000000010000")
+    family = job_family(job_id)
+    keys = FamilyKeys(jobs.places)
+    outcome = JobOutcome(State.DONE, "campaign", _branch=Branch(family, spawned=3))
+    entry = keys.entries(family, "stopped") + b"mail:500000000000000020000"
+    await jobs.client.txn(
+        success=[
+            ops.put(
+                jobs.places.queue("default").done + job_id.item.encode(), encode_outcome(outcome)
+            ),
+            ops.put(keys.stop(family), "wrong price"),
+            ops.put(entry, encode_job(Job("send", _spawned_in=family))),
+        ]
+    )
+    return str(job_id)

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from coord.workers import App, Context, Kit, NoRetry, Quota, Unique
-from coord.workers.jobs.lifecycle.run_jobs import decode_fan_out
+from coord.workers.jobs.families.index import decode_fan_out
 from coord.workers.jobs.operations import fan_outs
 from coord.workers.worker import spawn_pages
 

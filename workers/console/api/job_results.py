@@ -25,7 +25,11 @@ from coord.workers.console.operation import (
 from coord.workers.console.responses import Failure, event_stream, server_event
 from coord.workers.errors import JobFailed
 from coord.workers.functions.handle import AsyncJobHandle, result_of
-from coord.workers.functions.job_progress import read_shown_progress
+from coord.workers.functions.job_progress import (
+    DescendantCounts,
+    describe_counts,
+    read_shown_progress,
+)
 from coord.workers.functions.publications import follow_progress
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
@@ -50,6 +54,7 @@ class Job(JobSummary):
     ended: bool
     ended_unix_ms: NotRequired[int]
     progress: NotRequired[Progress]
+    descendants: NotRequired[DescendantCounts]
     result: NotRequired[Any]
     error: NotRequired[str]
 
@@ -171,17 +176,19 @@ def _make_handle(request: Request, job_id: str) -> AsyncJobHandle[object]:
 
 
 async def _read_job(handle: AsyncJobHandle[object]) -> Job:
-    """Read a job for the API, with its progress if unfinished, or else its result or error."""
+    """Read a job for the API, with its progress, and its result or error if it has ended."""
     status = await handle.status()
     job: Job = {
         **summarize_job(status),  # type: ignore[typeddict-item]  # mypy expects the optional keys
         "state": status.state.label,
         "ended": status.state in ENDED,
     }
-    if not job["ended"]:
-        if progress := await read_shown_progress(handle, status):
-            job["progress"] = progress
-    elif (outcome := status.ending) is not None:
+    progress, counts = await read_shown_progress(handle, status)
+    if progress:
+        job["progress"] = progress
+    if counts:
+        job["descendants"] = describe_counts(counts)
+    if job["ended"] and (outcome := status.ending) is not None:
         job["ended_unix_ms"] = outcome.ended_unix_ms
         read_result = partial(result_of, status.id, outcome, codecs=handle.codecs)
         try:

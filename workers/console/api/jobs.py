@@ -17,6 +17,7 @@ from coord.workers.actions.jobs import (
     Action,
     JobAction,
     find_wake_obstacle,
+    plan_continue,
     plan_for_ids,
     plan_for_search,
 )
@@ -26,7 +27,7 @@ from coord.workers.console.api.flows import read_journal_json
 from coord.workers.console.api.job_results import Id, JobState
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.match import JobFilter, Match
-from coord.workers.console.operation import After, Body, JsonObject, Operation, operation
+from coord.workers.console.operation import After, Body, Done, JsonObject, Operation, operation
 from coord.workers.console.responses import (
     event_stream,
     server_event,
@@ -39,6 +40,8 @@ from coord.workers.formatting.redaction import redacted, redacted_pipeline
 from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.functions.job_progress import read_shown_progress
 from coord.workers.jobs.errors import UnknownJob
+from coord.workers.jobs.families.counts import RunProgress
+from coord.workers.jobs.families.stops import select_kind
 from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.fields.tracebacks import short_headline
@@ -51,6 +54,7 @@ from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.operations.purge import CHUNK_JOBS, must_end_newest_first
+from coord.workers.jobs.queries.descendants import as_report, count_spawned, has_work_to_stop
 from coord.workers.jobs.queries.error_details import is_waiting_for_retry, message_of
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.lookup import find, find_all, find_surely
@@ -131,6 +135,9 @@ class JobDetails(JobDescription):
     attempts: list[ShownAttempt]
     error: str
     progress: JsonObject | None
+    descendants: RunProgress | None
+    spawned: RunProgress | None
+    """The same counts without the children of durable functions: those that can be continued."""
     started_unix_ms: int
     progressed_unix_ms: int
     waits_for: list[JsonObject]
@@ -271,10 +278,15 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
         running_job = await current_job(
             console.jobs.client, console.jobs.places, status.worker, status.id
         )
-    progress = await read_shown_progress(AsyncJobHandle[object](console.jobs, job_id), status)
+    progress, counts = await read_shown_progress(
+        AsyncJobHandle[object](console.jobs, job_id), status
+    )
     waits = await explain_job(console.pipelines, job_id)
     is_dead = status.state is State.DEAD
     can = [action for action, states in APPLIES.items() if status.state in states]
+    spawned = await count_spawned(console.jobs.job_space, status) if counts else None
+    if "cancel" not in can and await has_work_to_stop(console.jobs.job_space, status):
+        can.append("cancel")
     if "wake" in can and await find_wake_obstacle(console.jobs.job_space, status):
         can.remove("wake")
     return {
@@ -282,7 +294,9 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
         "run": redacted(status.job and run_of(status.job)),
         "attempts": show_attempts(status),
         "error": _last_error_line(status),
-        "progress": as_json(progress),
+        "progress": None if progress == as_report(counts) else as_json(progress),
+        "descendants": counts,
+        "spawned": spawned,
         "started_unix_ms": running_job.started_unix_ms if running_job else 0,
         "progressed_unix_ms": running_job.progressed_unix_ms if running_job else 0,
         "waits_for": as_json(waits.reasons),
@@ -347,10 +361,32 @@ async def _plan_cancel(request: Request, id: Id) -> Plan:
 
 @operation("POST /jobs/{id}/cancel", plan=_plan_cancel)
 async def cancel_job(request: Request, id: Id, body: CancelJob) -> CancelledJob:
-    """Cancel a job."""
+    """Cancel a job, and stop the jobs that it has spawned."""
     console = console_of(request)
     state = await console.jobs.cancel(id, body.reason or f"by {console.user}")
     return CancelledJob(state.label)
+
+
+class JobContinuation(Body, frozen=True):
+    """By default, the stopped jobs start. Set one field to start only those jobs instead."""
+
+    failed: bool = False
+    interrupted: bool = False
+
+
+async def _plan_continue(request: Request, id: Id, body: JobContinuation) -> Plan:
+    kind = select_kind(failed=body.failed, interrupted=body.interrupted)
+    return await plan_continue(console_of(request).jobs.job_space, JobId.parse(id), kind)
+
+
+@operation("POST /jobs/{id}/continue", plan=_plan_continue)
+async def continue_job(request: Request, id: Id, body: JobContinuation) -> Done:
+    """Start the spawned jobs that a cancellation has stopped, or retry the failed ones."""
+    console = console_of(request)
+    await console.jobs.continue_descendants(
+        id, failed=body.failed, interrupted=body.interrupted, by=console.user
+    )
+    return Done()
 
 
 def _define_bulk_operation(verb: Action) -> Operation:

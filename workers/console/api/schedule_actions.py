@@ -22,6 +22,7 @@ from coord.workers.console.schedule_plans import (
     plan_changes,
 )
 from coord.workers.formatting.schedule_text import rule_words
+from coord.workers.jobs.families.stops import select_kind
 from coord.workers.schedules.bulk_actions.action_plans import ManyAction
 from coord.workers.schedules.bulk_actions.action_records import position_of, read_action
 from coord.workers.schedules.bulk_actions.actions import SCHEDULES_MAX, ActionResult
@@ -256,15 +257,17 @@ async def resend(
 
 
 class Continuation(Body, frozen=True):
-    """The ID of a run; by default, the last that has spawned jobs. `failed` retries only those."""
+    """The ID of a run; by default, the last that has spawned jobs. A flag selects other jobs."""
 
     run: str = ""
     failed: bool = False
+    interrupted: bool = False
 
 
 async def _plan_continue(request: Request, name: str, body: Continuation) -> Plan:
     store = console_of(request).schedules
-    return await schedule_runs.plan_continue(store, name, body.run, failed=body.failed)
+    kind = select_kind(failed=body.failed, interrupted=body.interrupted)
+    return await schedule_runs.plan_continue(store, name, body.run, kind)
 
 
 @operation("POST /schedules/{name}/continue-run", plan=_plan_continue)
@@ -274,7 +277,11 @@ async def continue_run(
     """Start the spawned jobs that a stop has held back, or retry a run's failed jobs."""
     console = console_of(request)
     run_id = await console.schedules.continue_run(
-        name, plan.prepared if plan else body.run, failed=body.failed, by=console.user
+        name,
+        plan.prepared if plan else body.run,
+        failed=body.failed,
+        interrupted=body.interrupted,
+        by=console.user,
     )
     return StartedRun(name, str(run_id), [])
 

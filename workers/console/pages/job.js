@@ -22,6 +22,7 @@ import { argumentRows, giveUpButton } from "./questions.js";
 import { planButton } from "./plan_dialog.js";
 import { resumeButton } from "./queues.js";
 import { unsentLink } from "./schedule_parts.js";
+import { resumeButtons, runProgress } from "./run_progress.js";
 import { startDraft, startForm } from "./start_form.js";
 import { journal } from "./journal.js";
 
@@ -45,10 +46,12 @@ export async function load({ name, query }) {
 export function view(job, { query }, { refresh, go, draw }) {
   const { ending } = job;
   const args = (job.job ?? ending)?.args;
-  const state = job.journal?.is_suspended && job.state === "later" ? "suspended" : job.state;
+  const isWorking = !ending && job.descendants?.running > 0;
+  const ownState = job.journal?.is_suspended && job.state === "later" ? "suspended" : job.state;
+  const state = isWorking && ownState === "later" ? "held" : ownState;
   const actionFor = (action) =>
     planButton(
-      LABELS[action],
+      action === "cancel" && ending ? "Stop spawned jobs" : LABELS[action],
       `/api/v1/bulk/jobs/${action}`,
       { ids: [job.id], force: Boolean(job.objection) },
       {
@@ -97,6 +100,13 @@ export function view(job, { query }, { refresh, go, draw }) {
           logText(cause),
         )
       : blank(),
+    job.descendants
+      ? section(
+          "Jobs that it has started",
+          h("p", null, runProgress(job.descendants)),
+          job.spawned && h("p", null, continueButtons(job, schedule, refresh)),
+        )
+      : blank(),
     job.state === "later" && job.journal?.waits.length ? blank() : (currentState(job) ?? blank()),
     job.journal ? journal(job, query, refresh) : blank(),
     lastLog(job, draw) ?? blank(),
@@ -132,6 +142,14 @@ export function view(job, { query }, { refresh, go, draw }) {
         ? startForm("Start a copy", job.start, { go, draw })
         : null,
   ];
+}
+
+/** The buttons that start spawned jobs again. Those of a run go through its schedule, which knows about repeats. */
+function continueButtons(job, schedule, onDone) {
+  const options = { style: "small", onDone };
+  return schedule
+    ? resumeButtons(job.spawned, `/api/v1/schedules/${encodeURIComponent(schedule)}/continue-run`, { run: job.id }, options)
+    : resumeButtons(job.spawned, `/api/v1/jobs/${encodeURIComponent(job.id)}/continue`, {}, options);
 }
 
 /** Whether a job was cancelled, and its cause is only the reason, without a traceback. */

@@ -1,4 +1,4 @@
-// The progress of the jobs that a schedule's run has spawned, and the buttons that stop and continue them.
+// The progress of the jobs that a job or a scheduled run has started, and the buttons that stop and continue them.
 
 import { h } from "./dom.js";
 import { formatDuration, formatNumber } from "./format.js";
@@ -8,8 +8,8 @@ import { apiPath, nameOf, stopRunsButton } from "./schedule_actions.js";
 /** A bar with the counts, the time left and the last error; nothing for a run that has spawned no jobs. */
 export function runProgress(progress) {
   if (!progress) return null;
-  const { total, done, waiting, retrying, failed, stopped, cancelled, error, left_ms: leftMs } = progress;
-  const counts = Object.entries({ waiting, "of them retrying": retrying, failed, stopped, cancelled })
+  const { total, done, waiting, retrying, failed, interrupted, stopped, cancelled, error, left_ms: leftMs } = progress;
+  const counts = Object.entries({ waiting, "of them retrying": retrying, failed, interrupted, stopped, cancelled })
     .filter(([, count]) => count > 0)
     .map(([word, count]) => `${formatNumber(count)} ${word}`);
   const left = leftMs === null ? [] : [`about ${formatDuration(Math.ceil(leftMs / 1000) * 1000)} left`];
@@ -27,12 +27,18 @@ export function runProgress(progress) {
 /** The buttons for a run's waiting, stopped and failed jobs. */
 export function progressButtons(schedule, run, refresh) {
   if (!run.progress) return [];
-  const { waiting, stopped, failed } = run.progress;
   const options = { subject: nameOf(schedule), style: "small", onDone: refresh };
-  const path = `${apiPath(schedule)}/continue-run`;
   return [
-    waiting > 0 && stopRunsButton(schedule, refresh),
-    stopped > 0 && planButton("Continue", path, { run: run.id }, options),
-    failed > 0 && planButton("Retry failed", path, { run: run.id, failed: true }, options),
+    run.progress.waiting > 0 && stopRunsButton(schedule, refresh),
+    ...resumeButtons(run.progress, `${apiPath(schedule)}/continue-run`, { run: run.id }, options),
+  ];
+}
+
+/** The buttons that start the stopped, failed and interrupted jobs again. */
+export function resumeButtons({ stopped, failed, interrupted }, path, body, options) {
+  return [
+    stopped > 0 && planButton("Continue", path, body, options),
+    failed > 0 && planButton("Retry failed", path, { ...body, failed: true }, options),
+    interrupted > 0 && planButton("Repeat interrupted", path, { ...body, interrupted: true }, options),
   ];
 }

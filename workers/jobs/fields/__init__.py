@@ -4,6 +4,7 @@ names, limit_names, templates  names that users give, and names made from argume
 partition_names                the date or time, and the source, that a job's data belongs to
 fillings                       detects different values that give the same unique key
 owners                         the durable functions that share a job by its unique key
+lineage                        the position of a job in its family
 headers, zones                 the headers of a job; time zones
 encoded, bad_arguments         arguments that codecs have encoded, or that do not fit
 depth                          the limit on the nesting of values

@@ -1,11 +1,11 @@
 """The most frequent steps of `transitions`, for many jobs in one operation. No I/O.
 
 The jobs of an operation have the same queue. Each row is the step of one job, with the same
-condition and the same changes. If their limits differ, as those of tenants do, the entries under
-the limits are not in the rows. The operation then moves all of its jobs or none.
+condition and the same changes. If their limits or families differ, the entries under
+those are not in the rows. The operation then moves all of its jobs or none.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 
 from coord.client import ops
@@ -22,10 +22,10 @@ from coord.protocol.requests import (
     TxnReply,
 )
 from coord.workers.jobs.calls.order import order_limit_in
+from coord.workers.jobs.families.index import FamilyKeys
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle.run_jobs import SpawnedKeys
 
 ROWS_MIN = 4  # for fewer jobs, single steps cost no more
 ROWS_MAX = 128
@@ -62,7 +62,7 @@ def admit_many(places: Places, queue: str, limits: RowLimits, parked: Sequence[K
 
 
 def can_end_many(job: Job) -> bool:
-    """Tell whether `end_many` can finish a successful job: only limits and its run may index it."""
+    """Tell whether `end_many` can finish a successful job: only limits and a family index it."""
     if job.unique or job.expires_unix_ms or job.group or job.is_durable or job.partition:
         return False
     if job.history and (job._spawned_in or job._failing):  # an index may list it as failing
@@ -78,13 +78,13 @@ def end_many(
     held: Sequence[KeyValue],
     records: Sequence[bytes],
     lease: int,
-    run: str = "",
+    families: Sequence[str] = (),
 ) -> Bulk:
     """Build one operation that does `end_held` for all of a worker's `held` jobs.
 
     The encoded outcomes in `records` are stored only if there is a lease. The operation does not
     count successes, so wrap it in `unless_counted`. No job may have an admission under a lease.
-    `run` is the `_spawned_in` of all jobs.
+    `families` has the family of each job, if they are members.
     """
     queue_keys = places.queue(queue)
     stem = f"{queue}:".encode()
@@ -94,11 +94,20 @@ def end_many(
     ]
     if lease:
         columns.append(Column(queue_keys.done, tuple(records), lease))
-    if run:
-        columns.append(Column(SpawnedKeys(places).entries(run, "open") + stem, delete=True))
+    keys = FamilyKeys(places)
+    is_one_family = len({*families}) == 1
+    if is_one_family:
+        columns.append(Column(keys.entries(families[0], "open") + stem, delete=True))
     tokens = tuple([kv.create_revision for kv in held])
     rows = ForEach(tuple(columns), _strip_prefix(queue_keys.held_by(worker), held), tokens)
-    return _add_limit_entries(places, rows, limits, [Column(b"/admitted/" + stem, delete=True)])
+    op = _add_limit_entries(places, rows, limits, [Column(b"/admitted/" + stem, delete=True)])
+    if is_one_family or not families:
+        return op
+    by_row = zip(families, rows.items, strict=True)
+    entries = [f"{family}/open/".encode() + stem + item for family, item in by_row]
+    return _all_or_none(
+        op, _build_unconditional_ops(Column(keys.folder("job"), delete=True), entries)
+    )
 
 
 def unless_counted(places: Places, queue: str, op: Bulk) -> Bulk:
@@ -137,20 +146,26 @@ def _add_limit_entries(
             for column in entries
         )
         return ForEach((*rows.columns, *columns), rows.items, rows.fences, rows.target)
-    source_prefix = rows.columns[0].prefix
-    is_equal = CompareResult.EQUAL
-    items_with_fences = zip(rows.items, rows.fences, strict=True)
-    fences = [
-        Compare(source_prefix + item, rows.target, is_equal, fence)
-        for item, fence in items_with_fences
-    ]
     by_row = zip(limits, rows.items, strict=True)
     names = [(limit.encode(), item) for job_limits, item in by_row for limit in job_limits]
-    steps = [rows]
+    steps: list[ForEach] = []
     for column in entries:
         keys = [name + column.prefix + item for name, item in names]
         steps += _build_unconditional_ops(Column(places.limits, delete=column.delete), keys)
-    return Txn(tuple(fences), tuple(steps))
+    return _all_or_none(rows, steps)
+
+
+def _all_or_none(op: Bulk, steps: Iterable[ForEach]) -> Txn:
+    """Return a transaction that applies `op` and further steps, if all its rows can be applied."""
+    if isinstance(op, Txn):
+        return Txn(op.compare, (*op.success, *steps))
+    source_prefix = op.columns[0].prefix
+    is_equal = CompareResult.EQUAL
+    fences = [
+        Compare(source_prefix + item, op.target, is_equal, fence)
+        for item, fence in zip(op.items, op.fences, strict=True)
+    ]
+    return Txn(tuple(fences), (op, *steps))
 
 
 def _build_unconditional_ops(column: Column, items: Sequence[bytes]) -> Iterator[ForEach]:

@@ -33,6 +33,7 @@ from collections.abc import Mapping
 from attrs import frozen
 from msgspec.structs import replace
 
+from coord.workers.jobs.families.membership import is_run_key
 from coord.workers.jobs.fields.failing import Failing, Verdict, Wakeup
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle import attempts, retry_time
@@ -223,7 +224,7 @@ def _judge_lone_job(
 
 def _find_time_before_next_spawn(job: Job, dependents: Dependents, now_unix_ms: int) -> int:
     """Return when a spawned job is retried so that it does not follow a newer one; 0 for never."""
-    if not job._spawned_in or len(dependents.next_runs_unix_ms) < 2:
+    if not is_run_key(job._spawned_in) or len(dependents.next_runs_unix_ms) < 2:
         return 0
     first_unix_ms, second_unix_ms = dependents.next_runs_unix_ms
     if second_unix_ms - first_unix_ms < SPAWN_INTERVAL_MS_MIN:

@@ -30,6 +30,8 @@ from coord.protocol.requests import (
     TxnOp,
 )
 from coord.workers.jobs.calls import order
+from coord.workers.jobs.families import index as family_index
+from coord.workers.jobs.families.membership import branch_of
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.limit_names import rule_names
@@ -53,7 +55,6 @@ from coord.workers.jobs.lifecycle import (
     attempts,
     partition_records,
     retry_time,
-    run_jobs,
     unanswered,
 )
 from coord.workers.jobs.lifecycle.durable import FlowKeys, is_interrupted, mark_restarted
@@ -61,6 +62,7 @@ from coord.workers.jobs.lifecycle.error_kinds import (
     build_index_error_op,
     build_unindex_error_ops,
     is_retrying,
+    last_failure,
 )
 from coord.workers.jobs.lifecycle.events import emit_job_end
 from coord.workers.jobs.lifecycle.item_records import build_record_ops
@@ -259,7 +261,7 @@ def enqueue(places: Places, queue: str, priority: int, job: Job, now_unix_ms: in
     if job.group:
         operations.append(ops.put(places.group_open(job.group) + stem, same_sequence=True))
     if job._spawned_in:
-        operations.append(run_jobs.build_open_op(places, job, stem))
+        operations += family_index.build_enqueue_ops(places, job, stem)
     return PendingTxn(tuple(compare), tuple(operations))
 
 
@@ -566,7 +568,7 @@ def replay(
         operations.append(partition_records.delete_mark(places, job_id, job))
     operations += record_job_outcome(places, job_id, job, None)
     if job._spawned_in:
-        operations.append(run_jobs.build_reopen_op(places, job_id.encode(), job))
+        operations.append(family_index.build_reopen_op(places, job_id.encode(), job))
     if kv.key.startswith(queue_keys.dead):
         operations += build_unindex_error_ops(places, job_id, job, State.DEAD)
     elif job.is_durable and job.is_staged:  # its pipeline may have stopped it
@@ -619,7 +621,7 @@ def cancel_dead_job(
     purge = purge_dead(places, job_id, kv, job)
     operations = [*purge.ops, *record_job_outcome(places, job_id, job, outcome)]
     if job._spawned_in:
-        operations.append(run_jobs.build_cancel_dead_op(places, job_id.encode(), job))
+        operations.append(family_index.build_cancel_dead_op(places, job_id.encode(), job))
     if job.result_ttl_ms:
         operations.remove(ops.delete(outcome_key))
         operations.append(ops.put(outcome_key, encode_record(outcome, job), lease=lease))
@@ -696,6 +698,8 @@ def end_steps(  # noqa: C901 - one test for each index
     queue_keys = places.queue(job_id.queue)
     item = job_id.item.encode()
     encoded_id = str(job_id).encode()
+    if job.is_durable and ending._branch is None:  # it may have had children
+        ending = msgspec.structs.replace(ending, _branch=branch_of(job_id, job))
     operations = aside_jobs.build_end_ops(places, job_id, job) if job._failing else []
     if ending.state is State.DEAD:
         operations.append(ops.put(queue_keys.done + item, encode_outcome(ending)))
@@ -725,7 +729,7 @@ def end_steps(  # noqa: C901 - one test for each index
     if job.headers:
         operations += record_job_outcome(places, job_id, job, ending)
     if job._spawned_in:
-        operations.append(run_jobs.build_end_op(places, encoded_id, job, ending))
+        operations.append(family_index.build_end_op(places, encoded_id, job, ending))
     if job.is_durable:
         operations += FlowKeys(places, job_id).ending(job, ending, lease)
         operations += order.build_release_debounce_ops(places, job_id, job)
@@ -900,7 +904,8 @@ def put_off(
     if is_retrying(job):
         error_index_ops.append(build_index_error_op(places, job_id, job, State.LATER))
         if job._spawned_in:
-            error_index_ops.append(run_jobs.build_retrying_op(places, encoded_id, job))
+            cause = last_failure(job).cause
+            error_index_ops.append(family_index.build_retrying_op(places, encoded_id, job, cause))
     return PendingTxn(
         guards,
         (

@@ -6,6 +6,7 @@ from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.requests import Compare, TxnOp
 from coord.workers.jobs.calls import order
+from coord.workers.jobs.families import index as family_index
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.job import (
     ARGS_KEPT_BYTES_MAX,
@@ -18,7 +19,7 @@ from coord.workers.jobs.job import (
     own_args,
 )
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import partition_records, run_jobs
+from coord.workers.jobs.lifecycle import partition_records
 from coord.workers.jobs.lifecycle.error_kinds import build_index_error_op, is_retrying
 from coord.workers.jobs.lifecycle.transitions import (
     DueKind,
@@ -105,7 +106,7 @@ def put_back(
         operations.append(partition_records.delete_mark(places, job_id, job))
     operations += record_job_outcome(places, job_id, job, None)
     if job._spawned_in:
-        operations.append(run_jobs.build_reopen_op(places, encoded_id, job))
+        operations.append(family_index.build_reopen_op(places, encoded_id, job))
     return PendingTxn(compare, tuple(operations))
 
 

@@ -1,4 +1,4 @@
-"""Cancels one job, whatever its state."""
+"""Cancels one job, whatever its state, and stops the jobs that it has started."""
 
 from collections.abc import Sequence
 
@@ -8,8 +8,13 @@ from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import Compare
 from coord.recipes.errors import Contended
-from coord.workers.jobs.errors import NotReplayable
+from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.waits import first_of, until_gone
+from coord.workers.jobs.errors import NotReplayable, UnknownJob
+from coord.workers.jobs.families.membership import FAMILIES_LEVEL, job_family
+from coord.workers.jobs.families.stops import stop_branch
 from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.fields.lineage import Branch
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
@@ -23,14 +28,16 @@ from coord.workers.jobs.lifecycle.transitions import (
 )
 from coord.workers.jobs.lifecycle.uncancel import save_job
 from coord.workers.jobs.operations.wakeup import build_resume_txn, make_user_action
+from coord.workers.jobs.queries.descendants import find_branch
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.queries.undos import find_undone_jobs
-from coord.workers.jobs.role_fallback import send
+from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.states import ENDED, State
 
 WAITING = (State.READY, State.LATER, State.PARKED)
 """The states of a job that has not ended and is not held by a worker."""
+STEWARD_WAIT_MS = 5_000  # afterwards the request remains stored, and the caller continues
 UNDONE = "it was dead, and retried to run its undos"
 
 
@@ -43,15 +50,49 @@ async def cancel(
     *,
     stops_run: bool = False,
 ) -> State:
-    """Cancel a job; see `JobStore.cancel`. With `stops_run`, its run keeps a spawned job."""
+    """Cancel a job; see `JobStore.cancel`.
+
+    With `stops_run`, the caller has stopped the job's family, which keeps a spawned job.
+    """
     for _ in range(TRIES_MAX):
-        status = await find_moved(job_space, job_id)
+        try:
+            status = await find_moved(job_space, job_id)
+        except UnknownJob:
+            with if_permitted():  # its jobs may outlast its result
+                if await stop_branch(job_space, Branch(job_family(job_id)), reason):
+                    return State.DONE
+            raise
         job_id = status.id
+        # First, so that the children with which a function handles its cancellation are newer.
+        if not (stops_run or (now and status.job and status.job.is_durable)):
+            await _stop_descendants(job_space, status, reason)
         if state := await try_cancel(
             job_space, status, reason, now=now, by=by, stops_run=stops_run
         ):
             return state
     raise Contended
+
+
+async def _stop_descendants(job_space: JobSpace, status: JobStatus, reason: str) -> None:
+    """Stop the jobs that a job has started. The steward does that for a role that may not."""
+    if (branch := find_branch(status)) is None:
+        return
+    with if_permitted():
+        await stop_branch(job_space, branch, reason)
+        return
+    if not await job_space.levels.is_reached(FAMILIES_LEVEL):
+        return
+    client = job_space.client
+    key = job_space.places.stop_request(status.id)
+    reads = [ops.get(key), ops.get(job_space.places.steward, prefix=True, limit=1)]
+    with if_permitted():
+        reply = await client.txn(success=[ops.put(key, reason), *reads])
+        request, steward = map(only, reply.replies[1:])
+        if request and steward:
+            timeout = job_space.timer.until(job_space.timer.now_unix_ms() + STEWARD_WAIT_MS)
+            await first_of(
+                until_gone(client, key, request.create_revision, reply.revision), timeout
+            )
 
 
 async def try_cancel(

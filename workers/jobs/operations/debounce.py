@@ -35,6 +35,7 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.admission.limit_units import units_of
+from coord.workers.jobs.families import index as family_index
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.limit_names import rule_names
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS
@@ -42,7 +43,7 @@ from coord.workers.jobs.fields.owners import new_entry, owner_of, with_owners
 from coord.workers.jobs.job import DAY_MS, Job, JobId, encode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import attempts, partition_records, run_jobs
+from coord.workers.jobs.lifecycle import attempts, partition_records
 from coord.workers.jobs.lifecycle.error_kinds import build_unindex_error_ops
 from coord.workers.jobs.lifecycle.transitions import (
     EMPTY_TXN,
@@ -247,7 +248,7 @@ def build_withdraw_txn(places: Places, waiting: JobStatus) -> PendingTxn:
     if job.partition:
         operations.append(partition_records.delete_record(places, job_id, job))
     if job._spawned_in:
-        operations += run_jobs.build_withdraw_ops(places, encoded_id, job)
+        operations += family_index.build_withdraw_ops(places, encoded_id, job)
     unchanged = ops.modified(waiting.kv.key, "==", waiting.kv.mod_revision)
     return PendingTxn((unchanged, ops.missing(places.cancel(job_id))), tuple(operations))
 

@@ -19,9 +19,10 @@ from coord.client import ops
 from coord.protocol.limits import KIB, MIB
 from coord.protocol.requests import Put, TxnOp
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
-from coord.workers.jobs.job import decode_job, encode_job
+from coord.workers.jobs.families.index import FamilyKeys, FanOut
+from coord.workers.jobs.fields.names import PIPELINE_GROUPS, SPAWNING_QUEUE
+from coord.workers.jobs.job import JobId, decode_job, encode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle.run_jobs import FanOut, SpawnedKeys
 from coord.workers.jobs.operations.bulk_enqueue import build_foreach_ops
 from coord.workers.jobs.operations.enqueue import build_enqueue_txn, limited
 from coord.workers.jobs.operations.filling import filling_prefix
@@ -68,9 +69,9 @@ def decode_page(page: bytes) -> list[bytes]:
     return msgspec.msgpack.decode(page, type=list[bytes])
 
 
-def build_start_ops(places: Places, run: str, fan_out: FanOut) -> list[TxnOp]:
+def build_start_ops(places: Places, family: str, fan_out: FanOut) -> list[TxnOp]:
     """Build the operations that hand a fan-out to the steward when its parent completes."""
-    key = SpawnedKeys(places).fan_outs(run) + fan_out.parent.encode()
+    key = FamilyKeys(places).fan_outs(family) + fan_out.parent.encode()
     group_entries = [ops.put(entry) for entry in _list_group_entries(places, fan_out)]
     return [
         ops.put(key, msgspec.json.encode(fan_out)),
@@ -83,7 +84,7 @@ def build_finish_ops(places: Places, key: bytes, fan_out: FanOut) -> list[TxnOp]
     """Build the operations that delete a fan-out with all its keys."""
     return [
         ops.delete(key),
-        ops.delete(SpawnedKeys(places).pages(fan_out.parent, fan_out.token), prefix=True),
+        ops.delete(FamilyKeys(places).pages(fan_out.parent, fan_out.token), prefix=True),
         build_unmark_op(places, fan_out),
         *map(ops.delete, _list_group_entries(places, fan_out)),
     ]
@@ -91,7 +92,10 @@ def build_finish_ops(places: Places, key: bytes, fan_out: FanOut) -> list[TxnOp]
 
 def _list_group_entries(places: Places, fan_out: FanOut) -> list[bytes]:
     """Return the entry that keeps the parent's group open until the last job has its own."""
-    return [places.group_open(fan_out.group) + f"{fan_out.parent}+".encode()] * bool(fan_out.group)
+    name = f"{fan_out.parent}+"
+    if fan_out.group.startswith(PIPELINE_GROUPS):  # whose readers expect the form of a job's ID
+        name = JobId(SPAWNING_QUEUE, JobId.parse(fan_out.parent).item)
+    return [places.group_open(fan_out.group) + name.encode()] * bool(fan_out.group)
 
 
 def build_mark_op(places: Places, fan_out: FanOut) -> TxnOp:
@@ -137,4 +141,4 @@ def _build_bulk_ops(
 def _get_indexed_fields(new_job: NewJob) -> tuple[object, ...]:
     job = new_job.job
     times = job.due_unix_ms, job.expires_unix_ms
-    return new_job.queue, new_job.priority, job.limits, job.group, times
+    return new_job.queue, new_job.priority, job.limits, job.group, times, job._spawned_in

@@ -17,6 +17,7 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.workers.jobs.calls import order
+from coord.workers.jobs.families.index import build_move_op
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fleet.functions import Parameters, decode_functions, last_functions_key
@@ -198,6 +199,8 @@ def _build_move_txn(
             operations.append(due_delete(places, unix_ms, old_id, kind))
             operations.append(due_put(places, unix_ms, new_id, kind))
     operations += [_build_unique_transfer_op(places, job, old_id, new_id)] if job.unique else []
+    if job._spawned_in:
+        operations.append(build_move_op(places, old_id, new_id, job))
     compare = (
         ops.modified(status.kv.key, "==", status.kv.mod_revision),
         # A cancel request or signal that arrived since the read would be lost under the old id.

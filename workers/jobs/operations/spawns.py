@@ -29,11 +29,12 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
+from coord.workers.jobs.families import index as family_index
 from coord.workers.jobs.fields.fillings import clashes
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import partition_records, run_jobs
+from coord.workers.jobs.lifecycle import partition_records
 from coord.workers.jobs.operations.debounce import can_stand_for
 from coord.workers.jobs.operations.enqueue import build_enqueue_txn, limited
 
@@ -109,7 +110,7 @@ def _build_pending_ops(places: Places, new: NewJob) -> list[TxnOp]:
     if job.group:
         operations.append(ops.put(places.group_open(job.group) + id_prefix, same_sequence=True))
     if job._spawned_in:
-        operations.append(run_jobs.build_open_op(places, job, id_prefix))
+        operations.append(family_index.build_open_op(places, job, id_prefix))
     if job.partition:
         operations.append(partition_records.add_record(places, new.queue, job))
     return operations
@@ -204,7 +205,7 @@ def origin_of(places: Places, job_id: JobId, entry: KeyValue, job: Job) -> Origi
     if job.group:
         operations.append(ops.delete(places.group_open(job.group) + job_id.encode()))
     if job._spawned_in:
-        operations.append(ops.delete(run_jobs.open_key(places, job, job_id.encode())))
+        operations.append(ops.delete(family_index.open_key(places, job, job_id.encode())))
     if job.partition:
         operations.append(partition_records.delete_record(places, job_id, job))
     revision = entry.create_revision

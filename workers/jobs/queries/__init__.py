@@ -9,8 +9,7 @@ queues, queue_patterns   queues as a whole, and those that match a pattern
 error_groups             dead and retrying jobs by their kind of error
 aside_jobs               whether a queue has jobs that have stepped aside
 error_details            a group's first failure and messages
-child_progress           how many children of a durable function have ended
-run_progress             how many of the jobs that a schedule's run has spawned have ended
+descendants              counts the jobs that a job has started
 restarts                 child jobs that were replaced when their parent or stage restarted
 newer_jobs               whether a newer job of its partition supersedes a job
 partition_versions       whether a job with a data version has changed its partition

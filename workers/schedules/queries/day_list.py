@@ -26,9 +26,9 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.families.counts import RunProgress, read_progress
+from coord.workers.jobs.families.membership import run_key
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.run_jobs import run_key
-from coord.workers.jobs.queries.run_progress import RunProgress, read_progress
 from coord.workers.schedules.checks import REMEMBERED
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.message import details_of, text_of

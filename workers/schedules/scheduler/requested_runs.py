@@ -29,10 +29,10 @@ from coord.recipes.errors import Contended, NotLeader
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import next_batch, only
+from coord.workers.jobs.families.index import ResumeKind
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
-from coord.workers.jobs.lifecycle.run_jobs import ResumeKind
 from coord.workers.jobs.operations.old_children import build_stop_children_txn
 from coord.workers.jobs.operations.receipts import Receipts, created_id
 from coord.workers.pipelines.retries import PreparedRetry

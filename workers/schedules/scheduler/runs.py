@@ -15,12 +15,12 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.families.counts import RunProgress
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.error_kinds import is_retrying, last_failure
 from coord.workers.jobs.queries.lookup import find, find_all
-from coord.workers.jobs.queries.run_progress import RunProgress
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunOutcome, RunStatus, local_time
 from coord.workers.jobs.states import State

@@ -1,17 +1,17 @@
-"""Stops and resumes the jobs that a run has spawned; see `jobs.lifecycle.run_jobs`."""
+"""Stops and resumes the jobs that a run has spawned; see `jobs.families.index`."""
 
 from collections.abc import Sequence
 
-import msgspec
 from attrs import evolve
 
 from coord.client import ops
 from coord.errors import Refused
-from coord.protocol.requests import TxnOp
 from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.families.counts import RunProgress, count_family, read_progress
+from coord.workers.jobs.families.index import FamilyKeys, ResumeKind
+from coord.workers.jobs.families.membership import run_key
+from coord.workers.jobs.families.stops import count_resumable, resume
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.run_jobs import Pace, ResumeKind, SpawnedKeys, run_key
-from coord.workers.jobs.queries.run_progress import read_progress
 from coord.workers.schedules.scheduler.runs import RunRecord
 from coord.workers.timetable.intervals import PAGE_RUNS, Fired, read_fired
 
@@ -33,24 +33,24 @@ async def with_progress(
 
 async def find_runs_with_waiting_jobs(job_space: JobSpace, name: str) -> list[SpawnedBy]:
     """Return a schedule's runs whose spawned jobs can still start, also beyond its history."""
-    keys = SpawnedKeys(job_space.places)
+    keys = FamilyKeys(job_space.places)
     pages = Pages(job_space.client, keys.folder("added") + name.encode() + b"/", limit=PAGE_RUNS)
-    runs = sorted({keys.run_in(kv.key) async for page in pages for kv in page.kvs})
+    runs = sorted({keys.family_in(kv.key) async for page in pages for kv in page.kvs})
     progresses = zip(runs, await read_progress(job_space, runs), strict=True)
     return [SpawnedBy(run) for run, progress in progresses if progress and progress.waiting]
 
 
 async def stop_spawned_jobs(job_space: JobSpace, run: str, reason: str) -> None:
     """Keep the steward from enqueuing a run's jobs, and all workers from starting them."""
-    keys = SpawnedKeys(job_space.places)
-    withdrawals = (ops.delete(keys.resume(run, kind)) for kind in ("stopped", "failed"))
-    await job_space.client.txn(success=[ops.put(keys.stop(run), reason), *withdrawals])
+    keys = FamilyKeys(job_space.places)
+    withdrawal = ops.delete(keys.resumes(run), prefix=True)
+    await job_space.client.txn(success=[ops.put(keys.stop(run), reason), withdrawal])
 
 
 async def find_resumable_run(
     job_space: JobSpace, name: str, run_id: str, kind: ResumeKind
-) -> Fired:
-    """Return the run with this ID, or for "" the last one that has spawned jobs.
+) -> tuple[Fired, RunProgress]:
+    """Return the run with this ID, or for "" the last one that has spawned jobs, and its counts.
 
     Raises:
         Refused: there is no such run, it has no such jobs, or they might be sent twice.
@@ -64,7 +64,7 @@ async def find_resumable_run(
         raise Refused(f"the history of schedule {name} has no {subject} has spawned jobs")
     fired, progress = found[-1]
     assert progress is not None
-    if not (progress.stopped if kind == "stopped" else progress.failed):
+    if not count_resumable(progress, kind):
         raise Refused(f"run {fired.job_id} of {name} has no {kind} jobs: {progress}")
     occurrence = fired.firing.occurrence_unix_ms
     for later in fired_runs:
@@ -77,27 +77,16 @@ async def find_resumable_run(
                 f"run {fired.job_id} of {name} was repeated as {later.job_id}, so its {kind} jobs "
                 "would repeat that work; nothing was done"
             )
-    return fired
+    return fired, progress
 
 
 async def resume_spawned_jobs(
     job_space: JobSpace, name: str, fired: Fired, kind: ResumeKind
 ) -> None:
-    """Ask the steward to enqueue a run's stopped or failed jobs. Only the former ends a stop."""
-    keys = SpawnedKeys(job_space.places)
+    """Ask the steward to enqueue some spawned jobs of a run again; see `stops.resume`."""
     run = _key_of(name, fired)
-    (progress,) = await read_progress(job_space, [run])
-    if progress is None:
-        return
-    now_unix_ms = job_space.timer.now_unix_ms()
-    resumed = progress.stopped if kind == "stopped" else progress.failed
-    steps: list[TxnOp] = [
-        ops.put(keys.resume(run, kind)),
-        ops.put(keys.pace(run), msgspec.json.encode(Pace(progress.waiting + resumed, now_unix_ms))),
-    ]
-    if kind == "stopped":
-        steps += (ops.delete(keys.stop(run)), ops.put(keys.continued(run), b"%d" % now_unix_ms))
-    await job_space.client.txn(success=steps)
+    if progress := await count_family(job_space, run):
+        await resume(job_space, run, progress, kind)
 
 
 def _key_of(name: str, fired: Fired) -> str:

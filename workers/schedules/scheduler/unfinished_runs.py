@@ -25,10 +25,10 @@ from coord.recipes.parts.paging import read_page
 from coord.workers.errors import PipelineEnded, UnknownJob, UnknownPipeline
 from coord.workers.jobs.calls.order import job_in_line
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.families.membership import parse_run_key, run_key
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.run_jobs import parse_run_key, run_key
 from coord.workers.jobs.operations.cancellation import WAITING, cancel, cancel_dead
 from coord.workers.jobs.operations.purge import end_each, find_readable, read_order_limits
 from coord.workers.jobs.queries.queues import queues

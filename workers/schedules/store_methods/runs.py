@@ -10,9 +10,9 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.errors import UnknownSchedule
 from coord.workers.jobs.activity import recorded
 from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.families.stops import select_kind
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.interfaces import user_of
-from coord.workers.jobs.lifecycle.run_jobs import ResumeKind
 from coord.workers.jobs.operations.receipts import Receipts, check_key, created_id
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
@@ -300,7 +300,13 @@ class ScheduleRuns(ScheduleReads):
 
     @recorded("schedule", _continue_action, is_rare=True)
     async def continue_run(
-        self, name: str, run: str = "", *, failed: bool = False, by: str = ""
+        self,
+        name: str,
+        run: str = "",
+        *,
+        failed: bool = False,
+        interrupted: bool = False,
+        by: str = "",
     ) -> StartedId:
         """Start the spawned jobs that a stop has held back, even if the schedule is paused.
 
@@ -311,6 +317,8 @@ class ScheduleRuns(ScheduleReads):
             name: the name of the schedule.
             run: the ID of the run; by default, the last run that has spawned jobs.
             failed: retry only its failed jobs instead. A stopped run then stays stopped.
+            interrupted: likewise, repeat only the jobs that were cancelled while they ran. They
+                may have had their effect already.
             by: who decides it; by default, the user of the cluster.
 
         Returns:
@@ -322,8 +330,8 @@ class ScheduleRuns(ScheduleReads):
         """
         await self.find(name)
         job_space = self.job_space
-        kind: ResumeKind = "failed" if failed else "stopped"
-        fired = await find_resumable_run(job_space, name, run, kind)
+        kind = select_kind(failed=failed, interrupted=interrupted)
+        fired, _ = await find_resumable_run(job_space, name, run, kind)
         with if_permitted():
             await resume_spawned_jobs(job_space, name, fired, kind)
             return fired.job_id

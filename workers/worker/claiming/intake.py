@@ -83,7 +83,7 @@ class Intake:
         """Register newly claimed jobs, run the checks before their start, and dispatch them."""
         jobs = self._accept(queue, fetched)
         self._runner.canceller.check(jobs, fetched)
-        self._runner.run_stops.check(jobs)
+        self._runner.family_stops.check(jobs)
         if lost_jobs := [held for held in jobs if attempts.has_losses(held.job, held.kv.claims)]:
             jobs = self._count_losses(jobs, lost_jobs)
         self._admit(jobs)

@@ -26,11 +26,12 @@ from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import Refused
 from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.families.index import FamilyKeys
+from coord.workers.jobs.families.membership import is_run_key
 from coord.workers.jobs.job import HISTORY_MAX, Job, decode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.retry_time import PATIENCE_MS, is_beyond_plain_attempts
-from coord.workers.jobs.lifecycle.run_jobs import SpawnedKeys
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
@@ -111,7 +112,9 @@ def may_be_replaced(job: Job) -> bool:
     """Tell whether a job was spawned in a run, and is retried only because of the default."""
     is_plain = job._failing is not None and not job.is_durable
     return (
-        is_plain and bool(job._spawned_in) and is_beyond_plain_attempts(job, attempts.finished(job))
+        is_plain
+        and is_run_key(job._spawned_in)
+        and is_beyond_plain_attempts(job, attempts.finished(job))
     )
 
 
@@ -132,7 +135,7 @@ async def _mark_call(job_space: JobSpace, held: HeldJob) -> bool:
     if not await job_space.levels.is_reached(REPLACING_LEVEL):
         return False
     call = msgspec.msgpack.encode((held.id.queue, job.name, job.args, job.partition, run.params))
-    key = SpawnedKeys(job_space.places).call(run.schedule, hashlib.sha256(call).hexdigest()[:32])
+    key = FamilyKeys(job_space.places).call(run.schedule, hashlib.sha256(call).hexdigest()[:32])
     due = b"%016x" % run.due_unix_ms
     mark = ops.put(key, due, lease=await job_space.leases.lease_for(PATIENCE_MS))
     try:

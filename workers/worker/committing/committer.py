@@ -52,8 +52,8 @@ from coord.workers.worker.committing.settlement import (
     build_storable_txn,
     bulk_record,
     cancel_request,
-    draft_pages_prefix,
     is_woken,
+    list_draft_pages,
     settlement_result,
     size_bytes,
     spawned_bytes,
@@ -114,8 +114,8 @@ class _Entry(msgspec.Struct, eq=False):
     decision: Decision
     alone: bool = False
     """Whether to send it by itself, because a transaction with it and others was refused."""
-    drafts: int | None = None
-    """How many pages of its result are known to be written; None if none was sent."""
+    drafts: dict[bytes, int] | None = None
+    """By prefix, how many of its pages are known to be written; None if none was sent."""
     is_fenced_out: bool = False
     """Whether it failed in a bulk operation, which gives no reason. It is then sent separately."""
 
@@ -274,10 +274,8 @@ class Committer:
         size = sum(map(len, rows.values())) + expansion_bytes(op for op, _ in bulks)
         unique_keys: set[str] = set()
         for index, entry in enumerate(singles):
-            if isinstance(entry.decision, End) and entry.decision.pages:
-                await self._write_draft_pages(entry, entry.decision.pages)
-            elif isinstance(entry.decision, End) and entry.decision.fan_out:
-                await self._write_draft_pages(entry, entry.held.spawn_pages or ())
+            for prefix, pages in list_draft_pages(self._places, entry.held, entry.decision):
+                await self._write_draft_pages(entry, prefix, pages)
             is_contested = _mark_contested_keys(entry, unique_keys)
             step = await self._build_entry_txn(entry, now_unix_ms)
             size += size_bytes(step) + spawned_bytes(entry.decision)
@@ -319,7 +317,7 @@ class Committer:
         if len(entries) < ROWS_MIN:
             return []
         wants_success = cache(self._wants_success)
-        rows_by_kind: defaultdict[tuple[str, bool, int, str], dict[_Entry, bytes]] = defaultdict(
+        rows_by_kind: defaultdict[tuple[str, bool, int, bool], dict[_Entry, bytes]] = defaultdict(
             dict
         )
         handover = self._handover if self._handover and self._handover.is_permitted else None
@@ -331,16 +329,19 @@ class Committer:
             if handover and job.limits and handover.has_permit(job.limits):
                 continue
             if (record := bulk_record(held, entry.decision)) is not None:
-                kind = held.id.queue, bool(job.limits), job.result_ttl_ms, job._spawned_in
+                kind = held.id.queue, bool(job.limits), job.result_ttl_ms, bool(job._spawned_in)
                 rows_by_kind[kind][entry] = record
         bulks = []
-        for (queue, _, kept_ms, run), rows in rows_by_kind.items():
+        for (queue, _, kept_ms, are_members), rows in rows_by_kind.items():
             if len(rows) >= ROWS_MIN:
                 lease = await self._leases.lease_for(kept_ms, len(rows)) if kept_ms else 0
                 kvs = [entry.held.kv for entry in rows]
                 records = list(rows.values())
                 limits = [entry.held.job.limits for entry in rows]
-                op = end_many(self._places, queue, limits, self._worker, kvs, records, lease, run)
+                families = [entry.held.job._spawned_in for entry in rows] if are_members else ()
+                op = end_many(
+                    self._places, queue, limits, self._worker, kvs, records, lease, families
+                )
                 bulks.append((unless_counted(self._places, queue, op), rows))
         return bulks
 
@@ -364,8 +365,9 @@ class Committer:
             return None
         else:
             settlement = entry.held, entry.decision, status
-        if entry.drafts is not None and self._group is not None:
-            self._spawn(partial(self._discard_drafts, entry.held))
+        for prefix in entry.drafts or ():
+            if self._group is not None:
+                self._spawn(partial(self._discard_drafts, entry.held, prefix))
         return settlement
 
     def _decide_after_wakeup(self, entry: _Entry, answer: Reply) -> Decision:
@@ -381,21 +383,20 @@ class Committer:
         return PutBack()
 
     async def _write_draft_pages(
-        self, entry: _Entry, pages: tuple[bytes, ...] | SpawnPages
+        self, entry: _Entry, prefix: bytes, pages: tuple[bytes, ...] | SpawnPages
     ) -> None:
         """Write the missing pages of a result or of a fan-out."""
         held = entry.held
-        prefix = draft_pages_prefix(self._places, held)
-        entry.drafts = entry.drafts or 0
-        for number in range(entry.drafts, len(pages)):
+        entry.drafts = drafts = entry.drafts or {}
+        for number in range(drafts.setdefault(prefix, 0), len(pages)):
             step = build_write_page_txn(prefix, number, pages[number], held.kv, self._session.lease)
             if not (await self._client.txn(step.compare, step.success)).succeeded:
                 return  # the claim has ended, so storing the outcome fails too
-            entry.drafts = number + 1
+            drafts[prefix] = number + 1
 
-    async def _discard_drafts(self, held: HeldJob) -> None:
-        """Delete the draft pages of a result, unless its stored outcome has kept them."""
-        step = build_discard_pages_txn(draft_pages_prefix(self._places, held), self._session.lease)
+    async def _discard_drafts(self, held: HeldJob, prefix: bytes) -> None:
+        """Delete the draft pages under a prefix, unless the stored outcome has kept them."""
+        step = build_discard_pages_txn(prefix, self._session.lease)
         try:
             await self._client.txn(step.compare, step.success)
         except CoordError as error:

@@ -8,6 +8,7 @@ from contextlib import suppress
 from coord.errors import Misuse
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
+from coord.workers.jobs.families.membership import is_run_key
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.job_space import JobSpace
@@ -44,7 +45,7 @@ async def read_and_judge(job_space: JobSpace, held: HeldJob, failure: Failure) -
     with if_permitted():
         evidence = await _read_evidence(job_space, held)
         may_be_alone = not find_objection(job._failing.since_unix_ms, evidence)
-        if job._spawned_in or (may_be_alone and job.is_staged):
+        if is_run_key(job._spawned_in) or (may_be_alone and job.is_staged):
             next_runs = await _read_next_runs(job_space, job, failure.unix_ms)
         is_dispensable = may_be_alone and await _read_is_dispensable(job_space, held)
     return judge(job, failure, evidence, Dependents(is_dispensable, next_runs))

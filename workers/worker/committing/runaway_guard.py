@@ -31,9 +31,9 @@ from coord.workers.flows.recorder import Held
 from coord.workers.jobs.admission.quota_guard import DUTY_PARTS, FRESH_MS
 from coord.workers.jobs.admission.quota_usage import measure_prefixes, measure_queue, read_quotas
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.families.index import FamilyKeys, FanOut, decode_fan_out
 from coord.workers.jobs.interfaces import user_of
 from coord.workers.jobs.job import decode_job
-from coord.workers.jobs.lifecycle.run_jobs import FanOut, SpawnedKeys, decode_fan_out
 from coord.workers.jobs.queries.queues import PAUSE
 from coord.workers.jobs.quota import SPACE, Quota, QuotaView, Usage, quotas_over
 from coord.workers.jobs.store import JobStore
@@ -155,7 +155,7 @@ class RunawayGuard:
 
     async def _read_fan_outs(self) -> list[FanOut]:
         """Return the fan-outs. Their jobs wait for room in a quota, but take memory meanwhile."""
-        prefix = SpawnedKeys(self._store.places).folder("fan-out")
+        prefix = FamilyKeys(self._store.places).folder("fan-out")
         kvs, _ = await read_all(self._store.client, prefix, prefix=True)
         return [decode_fan_out(kv.value) for kv in kvs.values()]
 

@@ -5,7 +5,6 @@ the others are still applied, and its reply shows whether an earlier send had al
 """
 
 import contextlib
-from collections.abc import Collection, Sequence
 
 import msgspec
 
@@ -16,13 +15,17 @@ from coord.protocol.requests import Compare, Put, RangeReply, Reply, Txn, TxnOp,
 from coord.workers.child_protocol import Spawned
 from coord.workers.flows.messages import Sleep
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.families.index import FamilyKeys, build_added_op, build_sweep_op
+from coord.workers.jobs.families.membership import is_run_key, run_key_of
+from coord.workers.jobs.families.stops import build_stop_ops
+from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.fields.lineage import Branch
 from coord.workers.jobs.job import Job, decode_job, decode_outcome, encode_record
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.bulk_transitions import ROW_VALUE_BYTES_MAX, can_end_many
 from coord.workers.jobs.lifecycle.durable import FlowKeys, signal_name
 from coord.workers.jobs.lifecycle.partition_records import delete_version
-from coord.workers.jobs.lifecycle.run_jobs import FanOut, SpawnedKeys, build_added_op, run_key_of
 from coord.workers.jobs.lifecycle.transitions import (
     PendingTxn,
     admission_entry,
@@ -41,7 +44,7 @@ from coord.workers.jobs.states import State
 from coord.workers.limits.ledger import refund_op
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.result_pages import build_keep_pages_txn, pages_prefix
-from coord.workers.pipelines.spawns import adding
+from coord.workers.pipelines.spawns import add_to_later_stages
 from coord.workers.worker.held_job import (
     Decision,
     Defer,
@@ -56,6 +59,7 @@ from coord.workers.worker.held_job import (
     dead_letter,
 )
 from coord.workers.worker.running.pipeline_stops import stop_by
+from coord.workers.worker.spawn_pages import SpawnPages
 
 SETTLEMENT_BYTES_MAX = REQUEST_BYTES_MAX - 128 * 1024  # the rest is for keys and a claim
 TWICE_BYTES_MAX = 512 * 1024  # of an outcome whose copy for its group is in the same transaction
@@ -363,46 +367,76 @@ def _build_end_txn(
         if held.attempt > job.attempts_max:  # its last attempt is in the history as a loss
             job = msgspec.structs.replace(job, history=job.history[:-1])
         job = job.with_attempt(decision.attempt)
-    txn = end_held(places, held.id, job, worker, decision.ending, lease, decision.partition_record)
+    outcome = decision.ending
+    now_unix_ms = outcome.ended_unix_ms
+    steps: list[TxnOp] = []
+    if decision.spawned or decision.fan_out:
+        steps, branch = _build_spawn_ops(places, held, decision)
+        if branch.family:
+            # A run outlasts the outcome of its job, and a durable function may be redone.
+            if branch.ancestors or job.is_durable or is_run_key(branch.family):
+                steps.append(build_added_op(places, branch.family, branch.spawned, now_unix_ms))
+                branch = branch._replace(spawned=0)
+            steps += _build_stop_ops(places, held, branch)
+            outcome = msgspec.structs.replace(outcome, _branch=branch)
+    txn = end_held(places, held.id, job, worker, outcome, lease, decision.partition_record)
     if held.stage is not None and (stop := stop_by(held, decision)) is not None:
         return PendingTxn(txn.compare, (*txn.ops, stop.notice(PipelinePlaces(places), held.id)))
     if decision.pages:
-        txn = PendingTxn(
-            txn.compare,
-            (
-                *txn.ops,
-                build_keep_pages_txn(draft_pages_prefix(places, held), len(decision.pages)),
-            ),
+        steps.append(build_keep_pages_txn(_result_pages_prefix(places, held), len(decision.pages)))
+    return PendingTxn(txn.compare, (*txn.ops, *steps)) if steps else txn
+
+
+def _build_spawn_ops(places: Places, held: HeldJob, decision: End) -> tuple[list[TxnOp], Branch]:
+    """Build the operations that enqueue the spawned jobs, or hand their pages to the steward.
+
+    Also return the branch with the number of new members. Its family is "" if there are none.
+    """
+    if (fan_out := decision.fan_out) is not None:
+        family = fan_out.family or run_key_of(held.job)
+        group = "" if held.job.has_parent else held.job.group
+        fan_out = msgspec.structs.replace(
+            fan_out, parent=str(held.id), token=held.token, group=group
         )
-    now_unix_ms = decision.ending.ended_unix_ms
-    if decision.fan_out is not None:
-        fan_out_ops = _build_fan_out_ops(places, held, decision.fan_out, now_unix_ms)
-        return PendingTxn(txn.compare, (*txn.ops, *fan_out_ops))
-    if not decision.spawned:
-        return txn
-    contested = {held.borrowed_key, *decision.contested}
-    spawn_ops = spawn_steps(places, held.job, decision.spawned, contested, now_unix_ms)
-    return PendingTxn(txn.compare, (*txn.ops, *spawn_ops))
+        keep_pages = build_keep_pages_txn(
+            FamilyKeys(places).pages(held.id, held.token), fan_out.pages
+        )
+        steps = [keep_pages, *build_start_ops(places, family, fan_out)]
+        return steps, Branch(family, fan_out.ancestors, fan_out.waiting)
+    new_jobs = [*map(_decode_spawned, decision.spawned)]
+    new_jobs, stage_ops = add_to_later_stages(places, held.job.group, new_jobs)
+    # The unique keys that the same transaction takes or frees.
+    contested = {held.job.unique, held.borrowed_key, *decision.contested}
+    steps = build_spawn_ops(places, new_jobs, contested, decision.ending.ended_unix_ms) + stage_ops
+    members = [new_job.job for new_job in new_jobs if new_job.job._spawned_in]
+    if not members:
+        return steps, Branch("")
+    return steps, Branch(members[0]._spawned_in, members[0]._lineage.ancestors, len(members))
 
 
-def _build_fan_out_ops(
-    places: Places, held: HeldJob, fan_out: FanOut, now_unix_ms: int
-) -> list[TxnOp]:
-    """Build the operations that keep the pages of a fan-out, and hand it to the steward."""
-    run = run_key_of(held.job)
-    group = "" if held.job.has_parent else held.job.group
-    fan_out = msgspec.structs.replace(fan_out, parent=str(held.id), token=held.token, group=group)
-    return [
-        build_keep_pages_txn(draft_pages_prefix(places, held), fan_out.pages),
-        *build_start_ops(places, run, fan_out),
-        *([build_added_op(places, run, fan_out.waiting, now_unix_ms)] if run else []),
-    ]
+def _build_stop_ops(places: Places, held: HeldJob, branch: Branch) -> list[TxnOp]:
+    """Build the operations that stop the spawns of a job that succeeds although it is cancelled."""
+    if held.cancel_reason is None:  # a request may still be on its way to this worker
+        stop = Put(FamilyKeys(places).stop_of(branch), b"cancelled")
+        return [Txn((ops.exists(places.cancel(held.id)),), (stop,))]
+    if held.cancel_code == cause_codes.RUN_STOPPED:  # that stop applies to them, if it still exists
+        return [build_sweep_op(places, branch.family)]
+    return build_stop_ops(places, branch, held.cancel_reason)
 
 
-def draft_pages_prefix(places: Places, held: HeldJob) -> bytes:
-    """Return the prefix for this claim's pages: a result in a pipeline, and else a fan-out."""
-    if not held.job.is_staged:
-        return SpawnedKeys(places).pages(held.id, held.token)
+def list_draft_pages(
+    places: Places, held: HeldJob, decision: Decision
+) -> list[tuple[bytes, tuple[bytes, ...] | SpawnPages]]:
+    """Return the pages of a result and of a fan-out that must be written first, with prefixes."""
+    drafts: list[tuple[bytes, tuple[bytes, ...] | SpawnPages]] = []
+    if isinstance(decision, End) and decision.pages:
+        drafts.append((_result_pages_prefix(places, held), decision.pages))
+    if isinstance(decision, End) and decision.fan_out:
+        drafts.append((FamilyKeys(places).pages(held.id, held.token), held.spawn_pages or ()))
+    return drafts
+
+
+def _result_pages_prefix(places: Places, held: HeldJob) -> bytes:
     return pages_prefix(places, held.job.group, str(held.id), held.token)
 
 
@@ -437,41 +471,6 @@ def _strip_decision_log(decision: Decision, job: Job) -> Decision:
     if isinstance(decision, RetryLater):
         return RetryLater(msgspec.structs.replace(decision.attempt, log=""), decision.due_unix_ms)
     return PutBack() if isinstance(decision, PutBack) else decision
-
-
-def spawn_steps(
-    places: Places,
-    parent: Job,
-    spawned: Sequence[Spawned],
-    contested: Collection[str],
-    now_unix_ms: int,
-) -> list[TxnOp]:
-    """Build the operations that enqueue the jobs that `parent` has spawned.
-
-    Args:
-        places: the keys of the space.
-        parent: the job that ends.
-        spawned: its jobs. Those of another group belong to a later stage, and wait for that stage.
-        contested: other unique keys than the parent's that the same transaction takes or frees.
-        now_unix_ms: the current time.
-    """
-    immediate_jobs: list[NewJob] = []
-    staged_jobs: dict[object, NewJob] = {}
-    for index, new_job in enumerate(map(_decode_spawned, spawned)):
-        if new_job.job.group in ("", parent.group):
-            immediate_jobs.append(new_job)
-            continue
-        page = (new_job.job.group, new_job.job.unique or index)
-        if page not in staged_jobs or new_job.when_taken.prefers_later:
-            staged_jobs[page] = new_job
-    steps = build_spawn_ops(places, immediate_jobs, {parent.unique, *contested}, now_unix_ms)
-    if immediate_jobs and (run := immediate_jobs[0].job._spawned_in):
-        steps.append(build_added_op(places, run, len(immediate_jobs), now_unix_ms))
-    for new_job in staged_jobs.values():
-        steps.append(
-            adding(places, new_job.queue, new_job.priority, new_job.job, new_job.when_taken)
-        )
-    return steps
 
 
 def _decode_spawned(spawned: Spawned) -> NewJob:

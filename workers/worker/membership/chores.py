@@ -11,7 +11,8 @@ from coord.workers.gates.chore import GateChore
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.quotas.chore import QuotaChore
 from coord.workers.pipelines.chore import PipelineChore
-from coord.workers.recovery.run_jobs import ResumeChore
+from coord.workers.pipelines.spawns import add_to_later_stages
+from coord.workers.recovery.families import ResumeChore
 from coord.workers.schedules.bulk_actions.abandoned_actions import AbandonedActionChore
 from coord.workers.schedules.scheduler.chore import ScheduleChore
 from coord.workers.schedules.scheduler.deadlines import DeadlineChore
@@ -19,10 +20,11 @@ from coord.workers.schedules.scheduler.requested_runs import RunRequestChore
 from coord.workers.steward.chore import Chore
 from coord.workers.steward.due import DueChore
 from coord.workers.steward.failing_jobs import FailingJobsChore
+from coord.workers.steward.families import FamilyChore
+from coord.workers.steward.family_stops import FamilyStopChore
 from coord.workers.steward.fan_outs import FanOutChore
 from coord.workers.steward.log_retention import LogRetentionChore
 from coord.workers.steward.receipts import ReceiptChore
-from coord.workers.steward.run_jobs import RunJobsChore
 from coord.workers.steward.spawns import SpawnChore
 
 
@@ -32,8 +34,9 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
         DueChore(timer),
         FailingJobsChore(timer),
         SpawnChore(timer),
-        FanOutChore(timer),
-        RunJobsChore(timer),
+        FanOutChore(timer, add_to_later_stages),
+        FamilyChore(timer),
+        FamilyStopChore(),
         ResumeChore(),
         EventChore(timer),
         AdmissionChore(timer),

@@ -10,6 +10,6 @@ job_requests, canceller       watch requests about running jobs, and cancel them
 progress_watch                stops attempts that exceed their `progress_timeout`
 run_reads                     records whether a late run has read its day or its interval
 log_writer                    stores the pages of long logs
-pipeline_stops, run_stops     hold back the jobs of pipelines and of runs that were stopped
+pipeline_stops, family_stops  hold back the jobs of pipelines and of families that were stopped
 outage, grace_period          what becomes of jobs in an outage, and at a shutdown
 """

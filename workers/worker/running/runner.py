@@ -17,13 +17,13 @@ from coord.workers.worker.held_job import (
 from coord.workers.worker.running.canceller import Canceller
 from coord.workers.worker.running.claim_records import ClaimRecords
 from coord.workers.worker.running.dispatcher import Dispatcher
+from coord.workers.worker.running.family_stops import FamilyStops
 from coord.workers.worker.running.gatherer import Gatherer
 from coord.workers.worker.running.job_requests import CancelRequests, LogFeeds
 from coord.workers.worker.running.log_writer import LogWriter
 from coord.workers.worker.running.outage import OutageGuard
 from coord.workers.worker.running.pipeline_stops import PipelineStops
 from coord.workers.worker.running.progress_watch import watch_progress
-from coord.workers.worker.running.run_stops import RunStops
 from coord.workers.worker.running.start_group import StartGroup
 from coord.workers.worker.running.start_reports import StartReports
 from coord.workers.worker.session_context import SessionContext
@@ -69,8 +69,9 @@ class Runner:
         self._log_feeds = LogFeeds(client, places, name, self._request_log)
         self.log_writer = LogWriter(client, places, timer)
         self.stops = PipelineStops(client, places, held, self._on_checked, self._abort)
-        self.run_stops = RunStops(client, places, held, self._abort)
+        self.family_stops = FamilyStops(client, places, held, self._abort)
         self.gatherer = Gatherer(client, places, name, pool, timer, context.held.queue_slots, self)
+        self.family_stops = FamilyStops(client, places, held, self._abort)
         self.start_group = StartGroup()
         self.records = ClaimRecords(
             client, pool, context.timer, self.start_group, self._on_recorded
@@ -97,7 +98,7 @@ class Runner:
 
     async def enter(self, stack: contextlib.AsyncExitStack) -> None:
         """Read the requests about jobs, and follow them until the stack is closed."""
-        for part in (self._reporter, self._cancels, self.stops, self.run_stops, self._log_feeds):
+        for part in (self._reporter, self._cancels, self.stops, self.family_stops, self._log_feeds):
             await stack.enter_async_context(part)
 
     def start(self, on_lease_confirmed: Callable[[], None]) -> None:
@@ -105,7 +106,7 @@ class Runner:
         self._context.keep_running(
             self.canceller.run(),
             self.stops.follow(),
-            self.run_stops.follow(),
+            self.family_stops.follow(),
             self._log_feeds.follow(),
             self.log_writer.run(),
             self._starts.send(),

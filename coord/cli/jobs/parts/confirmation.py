@@ -22,6 +22,12 @@ lazy from coord.workers.actions.jobs import Action, JobAction, plan_for_ids
 
 REASON = click.option("--reason", required=True, help="Reason to record with your name.")
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+FAILED_JOBS = click.option("--failed", is_flag=True, help="Retry only the failed jobs instead.")
+INTERRUPTED_JOBS = click.option(
+    "--interrupted",
+    is_flag=True,
+    help="Repeat only the jobs that were stopped while they ran. They may have had their effect.",
+)
 FORCE_RETRY = click.option(
     "--force",
     is_flag=True,

@@ -6,12 +6,13 @@ With several names, one of them is an action on many, which has one undo.
 import click
 import msgspec
 
-from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.confirmation import FAILED_JOBS, INTERRUPTED_JOBS, YES, confirm
 from coord.cli.jobs.parts.schedule_store import STOP_RUNS, print_edit, signed, warn, with_schedules
 from coord.cli.jobs.schedules.schedule_undo import print_action
 from coord.cli.output import Format, Table, print_note, print_result, write_out
 from coord.workers.errors import UnknownSchedule
 from coord.workers.formatting.schedule_text import next_text
+from coord.workers.jobs.families.stops import select_kind
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import iso, parse_time
 
@@ -90,10 +91,13 @@ async def stop_runs_(store: ScheduleStore, form: Format, name: str) -> None:
 @click.command(name="continue")
 @click.argument("name")
 @click.option("--run", default="", metavar="ID", help="Default: the last run that spawned jobs.")
-@click.option("--failed", is_flag=True, help="Retry only the run's failed jobs instead.")
+@FAILED_JOBS
+@INTERRUPTED_JOBS
 @write_out()
 @with_schedules
-async def continue_(store: ScheduleStore, form: Format, name: str, run: str, failed: bool) -> None:
+async def continue_(
+    store: ScheduleStore, form: Format, name: str, run: str, failed: bool, interrupted: bool
+) -> None:
     """Start the remaining jobs of a stopped run.
 
     These are the jobs that the run has spawned. They keep their arguments, and finished jobs do not
@@ -104,11 +108,12 @@ async def continue_(store: ScheduleStore, form: Format, name: str, run: str, fai
         coord schedule continue newsletter
         coord schedule continue newsletter --failed
     """
-    run_id = str(await store.continue_run(name, run, failed=failed))
+    run_id = str(await store.continue_run(name, run, failed=failed, interrupted=interrupted))
+    kind = select_kind(failed=failed, interrupted=interrupted)
     print_result(
         form,
         {"name": name, "run": run_id},
-        f"{name}: starting the {'failed' if failed else 'stopped'} jobs of run {run_id}",
+        f"{name}: starting the {kind} jobs of run {run_id}",
         Table(("name", "run"), [(name, run_id)]),
     )
 

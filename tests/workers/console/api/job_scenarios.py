@@ -10,6 +10,7 @@ from simulation.jobs.harness.hand_worker import HandWorker
 from tests.workers.console.api.scenario import Case, scenario
 from tests.workers.console.served import bury
 from tests.workers.console.test_flows import suspend, waiting
+from tests.workers.schedules.stopped_run import add_stopped_family
 
 app = App()
 
@@ -72,6 +73,17 @@ def cancel_a_function_with_an_undo(browser):
         is_done=lambda: journal(browser, job_id)["rows"][-1]["name"] == "cancel",
         meanwhile=None,
         only_stops=True,
+    )
+
+
+@scenario("continue_job")
+def continue_a_stopped_mailing(browser):
+    job_id = browser.call(lambda: add_stopped_family(browser.jobs))
+    yield Case(
+        path=f"/jobs/{job_id}/continue",
+        shows=("Continue 1 stopped job of campaign?", "not repeated: 2 jobs"),
+        is_done=lambda: not browser.get(f"/api/v1/jobs/{job_id}")["descendants"]["stopped"],
+        meanwhile=partial(browser.post, f"/api/v1/jobs/{job_id}/continue"),
     )
 
 

@@ -8,13 +8,13 @@ import pytest
 from msgspec.structs import replace
 
 from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF
+from coord.workers.jobs.families.index import FamilyKeys
 from coord.workers.jobs.fields.failing import Failing
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL, level_of
 from coord.workers.jobs.job import Attempt, Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import aside_jobs, lone_failures, retry_time
 from coord.workers.jobs.lifecycle.lone_failures import HOLD_UP_MS, Dependents, Evidence, Failure
-from coord.workers.jobs.lifecycle.run_jobs import SpawnedKeys
 from coord.workers.pipelines.run import Run
 from coord.workers.statistics.first_failures import FirstFailures
 
@@ -95,7 +95,7 @@ def test_the_records_and_keys_are_as_in_the_golden_file():
         FirstFailures({"mail:500000000000000020000": 1_000}),
         Run("night", {}, 1_000, _lacks_turn=True),
         aside_jobs.entry_key(places, JobId("mail", "500000000000000020000")).decode(),
-        SpawnedKeys(places).call("poll", "0" * 32).decode(),
+        FamilyKeys(places).call("poll", "0" * 32).decode(),
         places.last_failed.decode(),
         places.last_outages.decode(),
         places.last_recoveries.decode(),

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from coord.workers import App, Kit, Limit, State
+from coord.workers.jobs.families.index import FamilyKeys
 from coord.workers.jobs.job import decode_job, encode_job
-from coord.workers.jobs.lifecycle.run_jobs import SpawnedKeys
 from coord.workers.schedules.scheduler.requested_runs import StopRequest
 
 pytestmark = pytest.mark.quick
@@ -32,7 +32,7 @@ def test_only_a_continued_job_passes_an_earlier_stop(name, state):
     app.job(name="send", queue="mail")(lambda to: None)
     app.declare_limit("provider", Limit(concurrency=1))
     with Kit(app, start="2026-03-01T09:01:00Z") as kit:
-        kit.client.put(SpawnedKeys(app.places).stop(RUN), "wrong price")
+        kit.client.put(FamilyKeys(app.places).stop(RUN), "wrong price")
         job_id = app.jobs.enqueue("mail", decode_job((GOLDEN / f"{name}.json").read_bytes()))
         kit.run()
         assert app.handle(job_id).status().state is state

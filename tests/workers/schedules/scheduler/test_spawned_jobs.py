@@ -10,7 +10,7 @@ from coord.workers import App, Context, Kit, Limit, NoRetry, Unique
 from coord.workers.child import spawned_jobs
 from coord.workers.formatting.run_text import progress_text
 from coord.workers.jobs.operations import fan_outs
-from coord.workers.steward import run_jobs
+from coord.workers.steward import families
 
 START = "2026-03-01T08:59:59Z"
 
@@ -196,7 +196,7 @@ def test_a_stopped_run_is_deleted_when_it_has_left_the_history():
 
 
 def test_the_total_includes_what_spawned_jobs_spawn(monkeypatch):
-    monkeypatch.setattr(run_jobs, "MERGED_RECORDS", 16)
+    monkeypatch.setattr(families, "MERGED_RECORDS", 16)
     app = App()
 
     @app.job

@@ -1,7 +1,7 @@
-"""The chore that enqueues the stopped or failed jobs of a run again, when a person asks for it.
+"""The chore that enqueues stopped, failed or interrupted members of a family again, on request.
 
 Each job returns under its old ID, and so with its old `ctx.key`, in a transaction that requires and
-deletes its entry in the run's index. A job that has succeeded has no entry, and never returns.
+deletes its entry in the family's index. A job that has succeeded has no entry, and never returns.
 """
 
 from collections.abc import Sequence
@@ -14,13 +14,13 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.mirror import Mirror
-from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import NotReplayable, UnknownJob
-from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.families.index import EntryKind, FamilyKeys, job_id_in, with_new_expiry
+from coord.workers.jobs.job import decode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle import attempts
-from coord.workers.jobs.lifecycle.run_jobs import EntryKind, SpawnedKeys, with_new_expiry
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
@@ -28,16 +28,22 @@ from coord.workers.recovery.restore import build_requeue_txn
 from coord.workers.recovery.retry import replay
 from coord.workers.steward.chore import TXNS_MAX, Tenure, commit_txns
 
+_ENTRY_KINDS: dict[str, tuple[EntryKind, ...]] = {
+    "stopped": ("stopped",),
+    "failed": ("failed", "dead"),
+    "interrupted": ("failed",),
+}
+
 
 class ResumeChore:
-    """Carries out the requests under ``resume/``; see `jobs.lifecycle.run_jobs`."""
+    """Carries out the requests under ``resume/``; see `jobs.families.index`."""
 
-    name = "resumed runs"
+    name = "resumed families"
 
     async def run(self, tenure: Tenure) -> None:
         """Answer requests until cancelled."""
         job_space = tenure.job_space
-        async with Mirror(tenure.client, SpawnedKeys(tenure.places).folder("resume")) as mirror:
+        async with Mirror(tenure.client, FamilyKeys(tenure.places).folder("resume")) as mirror:
             while True:
                 await with_each([*mirror.keys.values()], partial(_resume, tenure, job_space))
                 await mirror.change()
@@ -45,19 +51,21 @@ class ResumeChore:
 
 async def _resume(tenure: Tenure, job_space: JobSpace, request: KeyValue) -> None:
     """Enqueue the jobs that had ended before a request, unless a stop withdraws it."""
-    keys = SpawnedKeys(job_space.places)
-    run = keys.run_in(request.key)
+    keys = FamilyKeys(job_space.places)
+    family = keys.family_in(request.key)
     is_requested = ops.modified(request.key, "==", request.mod_revision)
-    is_continuation = request.key == keys.resume(run, "stopped")
-    kinds: tuple[EntryKind, ...] = ("stopped",) if is_continuation else ("failed", "dead")
-    for kind in kinds:
-        async for page in Pages(tenure.client, keys.entries(run, kind), limit=TXNS_MAX):
+    wanted = request.key.rpartition(b"/")[2].decode()
+    is_continuation = wanted == "stopped"
+    for kind in _ENTRY_KINDS.get(wanted, ()):
+        async for page in Pages(tenure.client, keys.entries(family, kind), limit=TXNS_MAX):
             if not (await tenure.client.txn([is_requested])).succeeded:
                 return
             # A job that has failed again since the request needs a new one.
             entries = [
                 kv for kv in page.kvs if is_continuation or kv.mod_revision < request.mod_revision
             ]
+            if kind == "failed":
+                entries = await _select_failed(tenure, family, entries, wanted == "interrupted")
             if kind == "dead":
                 await with_each(entries, partial(_replay, job_space))
             else:
@@ -65,9 +73,22 @@ async def _resume(tenure: Tenure, job_space: JobSpace, request: KeyValue) -> Non
     await commit_txns(tenure, [PendingTxn((is_requested,), (ops.delete(request.key),))])
 
 
+async def _select_failed(
+    tenure: Tenure, family: str, entries: Sequence[KeyValue], wants_interrupted: bool
+) -> list[KeyValue]:
+    """Return either the "failed" entries of interrupted jobs, or the others."""
+    prefix = FamilyKeys(tenure.places).entries(family, "interrupted")
+    marks = await read_keys(tenure.client, [prefix + job_id_in(kv).encode() for kv in entries])
+    return [
+        kv
+        for kv, mark in zip(entries, marks, strict=True)
+        if (mark is not None and mark.mod_revision == kv.mod_revision) == wants_interrupted
+    ]
+
+
 async def _replay(job_space: JobSpace, entry: KeyValue) -> None:
     with suppress(NotReplayable, UnknownJob):  # it was purged or superseded, and remains failed
-        await replay(job_space, _job_id_in(entry), force=True)
+        await replay(job_space, job_id_in(entry), force=True)
 
 
 async def _restore(
@@ -93,7 +114,7 @@ async def _restore(
 
 async def _build_restore_txn(job_space: JobSpace, entry: KeyValue) -> PendingTxn:
     """Build the transaction that enqueues a kept job, or that cancels it if its key is taken."""
-    job_id = _job_id_in(entry)
+    job_id = job_id_in(entry)
     if (job := decode_job(entry.value)) is not None:
         job = replace(attempts.reset(job), started_unix_ms=0, was_claimed=False)
         job = with_new_expiry(job, job_space.timer.now_unix_ms())
@@ -101,14 +122,15 @@ async def _build_restore_txn(job_space: JobSpace, entry: KeyValue) -> PendingTxn
             status = JobStatus(job_id, State.CANCELLED, entry)
             txn = await build_requeue_txn(job_space, status, job, force=True)
             return PendingTxn((_is_unchanged(entry), *txn.compare), txn.ops)
-    keys = SpawnedKeys(job_space.places)
-    cancelled = ops.put(keys.entries(keys.run_in(entry.key), "cancelled") + job_id.encode())
-    return PendingTxn((_is_unchanged(entry),), (ops.delete(entry.key), cancelled))
+    keys = FamilyKeys(job_space.places)
+    family = keys.family_in(entry.key)
+    steps = (
+        ops.delete(entry.key),
+        ops.delete(keys.entries(family, "interrupted") + job_id.encode()),
+        ops.put(keys.entries(family, "cancelled") + job_id.encode()),
+    )
+    return PendingTxn((_is_unchanged(entry),), steps)
 
 
 def _is_unchanged(entry: KeyValue) -> Compare:
     return ops.modified(entry.key, "==", entry.mod_revision)
-
-
-def _job_id_in(entry: KeyValue) -> JobId:
-    return JobId.parse(entry.key.rpartition(b"/")[2].decode())

@@ -1,0 +1,13 @@
+"""A family: a job (the root), and the jobs that it has started at any depth (the members).
+
+A member is a spawned job or the child of a durable function. The transaction that changes a member
+also changes its entry in the family's index, so the counts always add up. A stop is one key, which
+the steward and all workers obey.
+
+membership  the names of families, and which family a new job joins (no I/O)
+index       the stored form, and the operations that keep it up to date (no I/O)
+counts      how many members wait, run, or have ended
+stops       stops and resumes the spawned members
+
+The steward's parts are `steward.families` and `recovery.families`.
+"""

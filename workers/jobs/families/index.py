@@ -1,0 +1,315 @@
+"""The index of a family's members, and the keys of fan-outs. No I/O.
+
+Under ``group/@spawned/``, where FAMILY is a name from `membership`:
+
+    job/FAMILY/open/ID         has not ended                                value: see BACKGROUND
+    job/FAMILY/retrying/ID     has not ended, and has failed before         value: its error
+    job/FAMILY/dead/ID         is dead                                      value: its error
+    job/FAMILY/failed/ID       has expired, or was cancelled after a start  value: Job
+    job/FAMILY/interrupted/ID  marks the "failed" entry of the same revision as the latter
+    job/FAMILY/stopped/ID      was cancelled by a stop, between attempts    value: Job
+    job/FAMILY/cancelled/ID    was cancelled for another reason
+    job/FAMILY/pace            where the estimate of the time left begins   value: Pace
+    job/FAMILY/continued       the last continuation after a stop           value: Unix ms
+    added/FAMILY/SEQ           jobs were started                            value: Added
+    stop/FAMILY                no spawned member may start                  value: the reason
+    stop/FAMILY/ID             the same, for the descendants of one member
+    sweep/FAMILY/SEQ           the steward is to cancel the jobs to which a stop applies
+    resume/FAMILY/KIND         the steward is to enqueue the jobs of a `ResumeKind` again
+    fan-out/FAMILY/ID          jobs that job ID has spawned wait in pages   value: FanOut
+    call/SCHEDULE/HASH         the latest run in which this call keeps failing   value: its DUE
+    page/ID/TOKEN/N            such a page; see `operations.fan_outs`
+
+A job that succeeds leaves no entry, so the successes are the added jobs without one. A plain root
+outside a run counts its own spawns in its outcome. If they all succeed, nothing needs a cleanup.
+FAMILY is empty for a fan-out whose jobs join none.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Literal
+
+import msgspec
+from attrs import frozen
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Put, TxnOp
+from coord.workers.jobs.families.membership import CHILDREN, is_run_key
+from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.fields.lineage import Branch
+from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.fields.tracebacks import short_headline
+from coord.workers.jobs.job import Job, JobId, JobOutcome, encode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.run_info import ERROR_CHARS_MAX, is_shared_by_runs
+from coord.workers.jobs.states import State
+
+EntryKind = Literal["open", "retrying", "dead", "failed", "interrupted", "stopped", "cancelled"]
+ResumeKind = Literal["stopped", "failed", "interrupted"]
+ENDED_KINDS: tuple[EntryKind, ...] = ("dead", "failed", "interrupted", "stopped", "cancelled")
+BACKGROUND = b"b"  # the entry of a job with `Lineage.is_background`; other entries are empty
+type Stops = Mapping[bytes, KeyValue]
+_Folder = Literal["job", "added", "stop", "sweep", "resume", "fan-out", "page"]
+
+
+class Added(msgspec.Struct, frozen=True):
+    """A number of jobs that were added to a family, and when the first of them was."""
+
+    jobs: int
+    unix_ms: int
+
+
+class Pace(msgspec.Struct, frozen=True):
+    """When a family was last resumed, and how many of its jobs were waiting then."""
+
+    waiting: int
+    unix_ms: int
+
+
+class FanOut(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The jobs of one parent that are not enqueued yet.
+
+    Attributes:
+        waiting: their number.
+        pages: the number of all pages.
+        functions: the names of the job functions in each queue.
+        is_uniform: whether all jobs wait in one line, so that they start in their order anyway.
+        group: the group that waits for them; "" for none.
+        parent, token: the job that has spawned them, and its claim.
+        page, batch, item: the position of the next job.
+        family, ancestors, resumed_revision: those of the jobs. Without `family`, it is the run of
+            their parent, if that has one.
+    """
+
+    waiting: int
+    pages: int
+    functions: dict[str, set[str]]
+    is_uniform: bool = False
+    group: str = ""
+    parent: str = ""
+    token: int = 0
+    page: int = 0
+    batch: int = 0
+    item: int = 0
+    family: Annotated[str, Since(9, is_optional=True)] = ""
+    ancestors: Annotated[tuple[str, ...], Since(9, is_optional=True)] = ()
+    resumed_revision: Annotated[int, Since(9, is_optional=True)] = 0
+
+    def find_stop(self, keys: FamilyKeys, family: str, stops: Stops) -> KeyValue | None:
+        """Return one of these stops that holds back its jobs; None if none does."""
+        return keys.find_stop(stops, family, self.ancestors, self.resumed_revision)
+
+
+def decode_fan_out(value: bytes) -> FanOut:
+    """Decode a stored fan-out."""
+    return msgspec.json.decode(value, type=FanOut)
+
+
+@frozen
+class FamilyKeys:
+    """The keys that the module's docstring lists."""
+
+    places: Places
+
+    def folder(self, name: _Folder) -> bytes:
+        """Return the prefix of one kind of keys, for all families."""
+        return self.places.spawned + name.encode() + b"/"
+
+    def index(self, family: str) -> bytes:
+        """Return the prefix of all entries of a family."""
+        return self.places.spawned + f"job/{family}/".encode()
+
+    def entries(self, family: str, kind: EntryKind) -> bytes:
+        """Return the prefix of one kind of entries."""
+        return self.places.spawned + f"job/{family}/{kind}/".encode()
+
+    def pace(self, family: str) -> bytes:
+        """Return the key of a family's `Pace`."""
+        return self.index(family) + b"pace"
+
+    def continued(self, family: str) -> bytes:
+        """Return the key with the time at which a stopped family was last continued."""
+        return self.index(family) + b"continued"
+
+    def added(self, family: str) -> bytes:
+        """Return the prefix of a family's `Added` records."""
+        return self.folder("added") + family.encode() + b"/"
+
+    def stop(self, family: str, member: str = "") -> bytes:
+        """Return the key that stops a member's descendants, or the family; it prefixes the rest."""
+        return self.places.spawned + f"stop/{family}{member and '/'}{member}".encode()
+
+    def stop_of(self, branch: Branch) -> bytes:
+        """Return the key that stops a branch."""
+        return self.stop(branch.family, *branch.ancestors[-1:])
+
+    def find_stop(
+        self, stops: Stops, family: str, ancestors: Sequence[str], resumed_revision: int
+    ) -> KeyValue | None:
+        """Return a stop that applies to a member with these fields; None if there is none."""
+        for member in ("", *ancestors):
+            stop = stops.get(self.stop(family, member))
+            if stop is not None and stop.mod_revision > resumed_revision:
+                return stop
+        return None
+
+    def find_stop_of(self, stops: Stops, job: Job) -> KeyValue | None:
+        """Return a stop that applies to a job. None applies to one that other callers may share."""
+        if not job._spawned_in or is_shared_by_runs(job):
+            return None
+        return self.find_stop(stops, job._spawned_in, job._lineage.ancestors, job._resumed_revision)
+
+    def sweep(self, family: str) -> bytes:
+        """Return the prefix of the requests to cancel the stopped jobs of a family."""
+        return self.folder("sweep") + family.encode() + b"/"
+
+    def resumes(self, family: str) -> bytes:
+        """Return the prefix of the requests to enqueue some members again."""
+        return self.folder("resume") + family.encode() + b"/"
+
+    def resume(self, family: str, kind: ResumeKind) -> bytes:
+        """Return the key of one such request."""
+        return self.resumes(family) + kind.encode()
+
+    def fan_outs(self, family: str) -> bytes:
+        """Return the prefix of a family's fan-outs."""
+        return self.folder("fan-out") + family.encode() + b"/"
+
+    def pages(self, parent: str, token: int) -> bytes:
+        """Return the prefix of the pages that a job has spawned under one claim."""
+        return self.folder("page") + f"{parent}/{token:016x}/".encode()
+
+    def call(self, schedule: str, digest: str) -> bytes:
+        """Return the key, under a lease, with the latest run in which a call keeps failing."""
+        return self.places.spawned + f"call/{schedule}/{digest}".encode()
+
+    def family_in(self, key: bytes) -> str:
+        """Return the family that a key belongs to, which must not be that of a page."""
+        _, first, second, *_ = key.removeprefix(self.places.spawned).decode().split("/")
+        return f"{first}/{second}" if first else ""
+
+
+def with_new_expiry(job: Job, resumed_unix_ms: int) -> Job:
+    """Return a job whose `expires_after` counts from when a person has resumed its family."""
+    if not job.expires_unix_ms or resumed_unix_ms <= job.created_unix_ms:
+        return job
+    expires_unix_ms = resumed_unix_ms + job.expires_unix_ms - job.created_unix_ms
+    return msgspec.structs.replace(
+        job, created_unix_ms=resumed_unix_ms, expires_unix_ms=expires_unix_ms
+    )
+
+
+def build_added_op(places: Places, family: str, jobs: int, now_unix_ms: int) -> Put:
+    """Build the operation that adds jobs to a family's total."""
+    record = msgspec.json.encode(Added(jobs, now_unix_ms))
+    return ops.put(FamilyKeys(places).added(family), record, sequence=True)
+
+
+def build_sweep_op(places: Places, family: str) -> Put:
+    """Build the operation that asks the steward to cancel the jobs to which a stop applies."""
+    return ops.put(FamilyKeys(places).sweep(family), sequence=True)
+
+
+def build_open_op(places: Places, job: Job, id_stem: bytes) -> Put:
+    """Build the entry of the job that the preceding sequenced put creates."""
+    return ops.put(open_key(places, job, id_stem), _open_value(job), same_sequence=True)
+
+
+def build_enqueue_ops(places: Places, job: Job, id_stem: bytes) -> list[Put]:
+    """Build a new member's entry. A child also counts itself, because it may be a duplicate."""
+    entry = build_open_op(places, job, id_stem)
+    if not job._spawned_in.startswith(CHILDREN):
+        return [entry]
+    record = msgspec.json.encode(Added(1, job.created_unix_ms))
+    return [entry, ops.put(FamilyKeys(places).added(job._spawned_in), record, same_sequence=True)]
+
+
+def _open_value(job: Job) -> bytes:
+    return BACKGROUND if job._lineage.is_background else b""
+
+
+def job_id_in(entry: KeyValue) -> JobId:
+    """Return the job of an entry."""
+    return JobId.parse(entry.key.rpartition(b"/")[2].decode())
+
+
+def open_key(places: Places, job: Job, encoded_id: bytes) -> bytes:
+    """Return the key that says that a job has not ended."""
+    return FamilyKeys(places).entries(job._spawned_in, "open") + encoded_id
+
+
+def build_retrying_op(places: Places, encoded_id: bytes, job: Job, cause: str) -> TxnOp:
+    """Build the operation that records the last error of a job that waits for a retry."""
+    key = FamilyKeys(places).entries(job._spawned_in, "retrying") + encoded_id
+    put = ops.put(key, short_headline(cause, ERROR_CHARS_MAX))
+    return ops.txn([ops.exists(open_key(places, job, encoded_id))], [put])
+
+
+def build_withdraw_ops(places: Places, encoded_id: bytes, job: Job) -> list[TxnOp]:
+    """Build the operations that delete the entries of an unfinished job."""
+    keys = FamilyKeys(places)
+    kinds: tuple[EntryKind, ...] = ("open", "retrying")
+    return [ops.delete(keys.entries(job._spawned_in, kind) + encoded_id) for kind in kinds]
+
+
+def build_end_op(places: Places, encoded_id: bytes, job: Job, outcome: JobOutcome) -> TxnOp:
+    """Build the operation that replaces the entries of a job that ends."""
+    if outcome.state is State.DONE and not job.history:
+        return ops.delete(open_key(places, job, encoded_id))
+    keys = FamilyKeys(places)
+    steps = build_withdraw_ops(places, encoded_id, job)
+    for kind, value in _describe_end(job, outcome).items():
+        steps.append(ops.put(keys.entries(job._spawned_in, kind) + encoded_id, value))
+    return ops.txn([ops.exists(open_key(places, job, encoded_id))], steps)
+
+
+def _describe_end(job: Job, outcome: JobOutcome) -> dict[EntryKind, bytes]:
+    """Return the entries that a job leaves, with their values."""
+    if outcome.state is State.DONE:
+        return {}
+    if outcome.state is State.DEAD:
+        return {"dead": short_headline(outcome.cause, ERROR_CHARS_MAX).encode(errors="replace")}
+    is_child = job._spawned_in.startswith(CHILDREN)  # only its parent can start it again
+    if outcome.state is State.EXPIRED:
+        return {"failed": b"" if is_child else _encode_copy(job)}
+    if is_child or job.is_durable:  # which has undone its work, and has no journal
+        return {"cancelled": b""}
+    # A job that was interrupted may have had its effect, so a continuation must not repeat it.
+    if outcome.started_unix_ms:
+        return {"failed": _encode_copy(job), "interrupted": b""}
+    if outcome.cause_code == cause_codes.RUN_STOPPED:
+        return {"stopped": _encode_copy(job)}
+    return {"cancelled": b""}
+
+
+def _encode_copy(job: Job) -> bytes:
+    return encode_job(msgspec.structs.replace(job, history=()))
+
+
+def build_cancel_dead_op(places: Places, encoded_id: bytes, job: Job) -> TxnOp:
+    """Build the operation that keeps a dead job for a retry of its family, when it is cancelled."""
+    keys = FamilyKeys(places)
+    dead_key = keys.entries(job._spawned_in, "dead") + encoded_id
+    keep = ops.put(keys.entries(job._spawned_in, "failed") + encoded_id, _encode_copy(job))
+    return ops.txn([ops.exists(dead_key)], [ops.delete(dead_key), keep])
+
+
+def build_reopen_op(places: Places, encoded_id: bytes, job: Job) -> TxnOp:
+    """Build the operation for an ended job that is enqueued again, unless its run is forgotten."""
+    keys = FamilyKeys(places)
+    family = job._spawned_in
+    key = open_key(places, job, encoded_id)
+    steps: list[TxnOp] = [
+        ops.delete(keys.entries(family, kind) + encoded_id) for kind in ENDED_KINDS
+    ]
+    steps.append(ops.put(key, _open_value(job)))
+    if is_run_key(family):
+        return ops.txn([ops.missing(keys.added(family), prefix=True)], (), steps)
+    return ops.txn([ops.missing(key)], steps)  # the condition lets `role_fallback` omit it
+
+
+def build_move_op(places: Places, old_id: JobId, new_id: JobId, job: Job) -> TxnOp:
+    """Build the operation that gives the entry of a waiting job its new ID."""
+    steps = build_withdraw_ops(places, old_id.encode(), job)
+    steps.append(ops.put(open_key(places, job, new_id.encode()), _open_value(job)))
+    return ops.txn([ops.exists(open_key(places, job, old_id.encode()))], steps)

@@ -1,0 +1,113 @@
+"""The names of families, and which family a new job joins. No I/O.
+
+    SCHEDULE/NUMBER-DUE   the root is the job of a schedule's run
+    =ID/0                 the root is any other job; needs format level 9
+    +FAMILY               the children of that family's durable functions; needs format level 9
+
+Children have an index of their own, because their parent decides whether to cancel or retry them.
+All names have the same two parts, so that a steward of 0.12.0 can delete them after a rollback.
+"""
+
+from msgspec.structs import replace
+
+from coord.workers.jobs.fields.headers import SCHEDULE_RULE
+from coord.workers.jobs.fields.lineage import ANCESTORS_MAX, NO_LINEAGE, Branch, Lineage
+from coord.workers.jobs.job import Job, JobId, enqueued_revision
+from coord.workers.jobs.run_info import is_shared_by_runs, run_of
+
+FAMILIES_LEVEL = 9
+OF_JOB = "="
+CHILDREN = "+"
+# Nothing tells a long chain of jobs from an endless one, so a run waits only this long for it.
+CHAIN_MS = 3_600_000
+
+
+def run_key(schedule: str, number: int, due_unix_ms: int) -> str:
+    """Return the family of a run. Numbers restart if a schedule expires and is set again."""
+    return f"{schedule}/{number:016x}-{max(due_unix_ms, 0):x}"
+
+
+def parse_run_key(run: str) -> tuple[str, int]:
+    """Return the schedule and the number of a `run_key`."""
+    schedule, _, rest = run.partition("/")
+    return schedule, int(rest[:16], 16)
+
+
+def run_key_of(parent: Job) -> str:
+    """Return the run that counts the jobs that `parent` spawns; "" for none or for a pipeline."""
+    run = None if parent.is_staged else run_of(parent)
+    return run_key(run.schedule, run.number, run.due_unix_ms) if run and run.schedule else ""
+
+
+def is_run_key(family: str) -> bool:
+    """Tell whether a name is that of the spawned jobs of a schedule's run."""
+    return bool(family) and not family.startswith((OF_JOB, CHILDREN))
+
+
+def job_family(root_id: str) -> str:
+    """Return the family of a root that no schedule has started."""
+    return f"{OF_JOB}{root_id}/0"
+
+
+def root_of(family: str) -> JobId | None:
+    """Return the root of a `job_family` or of its children; None if the family is that of a run."""
+    name = family.removeprefix(CHILDREN).partition("/")[0]
+    return JobId.parse(name.removeprefix(OF_JOB)) if name.startswith(OF_JOB) else None
+
+
+def branch_of(job_id: str, job: Job) -> Branch:
+    """Return where the jobs that a job starts belong.
+
+    A job with a shared unique key also works for other callers. Outside a run, it is therefore the
+    root of a new family.
+    """
+    own_id = job.first_id or str(job_id)
+    if run := run_key_of(job):
+        if SCHEDULE_RULE in job.headers:
+            return Branch(run)
+    elif not job._spawned_in or is_shared_by_runs(job):
+        return Branch(job_family(own_id))
+    ancestors = (*job._lineage.ancestors, own_id)[-ANCESTORS_MAX:]
+    return Branch(run or job._spawned_in.removeprefix(CHILDREN), ancestors)
+
+
+class Descent:
+    """Makes members of the jobs that one attempt starts."""
+
+    def __init__(self, parent_id: str, parent: Job, claim_token: int) -> None:
+        self.branch = branch = branch_of(parent_id, parent)
+        self._lineage = NO_LINEAGE
+        self.resumed_revision = 0
+        """The new jobs pass the stops up to this revision."""
+        if branch.ancestors:
+            since_unix_ms = parent._lineage.since_unix_ms or parent.created_unix_ms
+            self._lineage = Lineage(branch.ancestors, since_unix_ms, parent._lineage.is_background)
+            self.resumed_revision = parent._resumed_revision
+            if parent.has_parent:  # one that is newer than a stop handles the cancellation
+                self.resumed_revision = enqueued_revision(parent_id.partition(":")[2].encode())
+        elif parent.is_durable and not is_run_key(branch.family):
+            # A function that is redone after a cancellation starts new work.
+            self.resumed_revision = claim_token
+
+    def as_spawned(self, job: Job) -> Job:
+        """Return a spawned job as a member."""
+        return replace(
+            job,
+            _spawned_in=self.branch.family,
+            _lineage=self._lineage_of(job),
+            _resumed_revision=self.resumed_revision,
+        )
+
+    def as_child(self, job: Job) -> Job:
+        """Return the child of a durable function as a member."""
+        return replace(job, _spawned_in=CHILDREN + self.branch.family, _lineage=self._lineage)
+
+    def _lineage_of(self, job: Job) -> Lineage:
+        lineage = self._lineage
+        is_long_chain = (
+            len(lineage.ancestors) == ANCESTORS_MAX
+            and job.created_unix_ms - lineage.since_unix_ms > CHAIN_MS
+        )
+        if is_long_chain or job.due_unix_ms > job.created_unix_ms:
+            return lineage._replace(is_background=True)
+        return lineage

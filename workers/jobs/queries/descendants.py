@@ -1,0 +1,91 @@
+"""Counts the jobs that a job has started. Every view of a job gets its counts from here."""
+
+from coord.errors import Refused
+from coord.recipes.progress import Progress
+from coord.workers.jobs.families.counts import RunProgress, count_family, count_groups
+from coord.workers.jobs.families.index import Added, ResumeKind
+from coord.workers.jobs.families.membership import branch_of, root_of
+from coord.workers.jobs.families.stops import count_resumable
+from coord.workers.jobs.fields.lineage import Branch
+from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.role_fallback import if_permitted
+
+
+def find_branch(status: JobStatus) -> Branch | None:
+    """Return where to find the jobs that a job has started; None if it cannot have any."""
+    if status.job is not None and status.job.is_durable:
+        return branch_of(status.id, status.job)
+    return status.ending._branch if status.ending else None
+
+
+async def count_descendants(job_space: JobSpace, status: JobStatus) -> RunProgress | None:
+    """Count a root's family, or the children of any other unfinished durable function.
+
+    Returns None if there are none, or if the user may not read them.
+    """
+    if (branch := find_branch(status)) is None:
+        return None
+    with if_permitted():
+        if not branch.ancestors:
+            first = _list_first_spawns(status, branch)
+            if counts := await count_family(job_space, branch.family, first, with_children=True):
+                return counts
+        if status.job is not None:
+            return await count_groups(job_space, FlowKeys(job_space.places, status.id).children)
+    return None
+
+
+async def count_spawned(job_space: JobSpace, status: JobStatus) -> RunProgress | None:
+    """Count only the spawned members of a root's family, which people can stop and resume."""
+    branch = find_branch(status)
+    if branch is None or branch.ancestors:
+        return None
+    return await count_family(job_space, branch.family, _list_first_spawns(status, branch))
+
+
+async def has_work_to_stop(job_space: JobSpace, status: JobStatus) -> bool:
+    """Tell whether spawned jobs of a job's family still wait; True if the user may not see that."""
+    if (branch := find_branch(status)) is None:
+        return False
+    with if_permitted():
+        counts = await count_family(job_space, branch.family, _list_first_spawns(status, branch))
+        return counts is not None and counts.waiting > 0
+    return True
+
+
+def _list_first_spawns(status: JobStatus, branch: Branch) -> list[Added]:
+    outcome = status.ending
+    return [Added(branch.spawned, outcome.ended_unix_ms)] if outcome and branch.spawned else []
+
+
+def as_report(counts: RunProgress | None) -> Progress | None:
+    """Return counts in the form of a job's own progress report."""
+    if counts is None:
+        return None
+    return Progress(counts.done, counts.total, ", ".join(["jobs done", *counts._unfinished_text]))
+
+
+async def find_resumable(
+    job_space: JobSpace, status: JobStatus, kind: ResumeKind
+) -> tuple[str, RunProgress]:
+    """Return the family of a root, and the counts of its spawned members.
+
+    Raises:
+        Refused: the job is no root, or no member is of this kind.
+    """
+    branch = find_branch(status)
+    if branch is not None and (root := root_of(branch.family)) is None:
+        schedule = branch.family.partition("/")[0]
+        raise Refused(
+            f"job {status.id} belongs to a scheduled run; use `coord schedule continue {schedule}`"
+        )
+    if branch is not None and branch.ancestors:
+        raise Refused(f"job {status.id} was started by job {root}; continue that job instead")
+    counts = await count_spawned(job_space, status)
+    if branch is None or counts is None:
+        raise Refused(f"job {status.id} has spawned no jobs")
+    if not count_resumable(counts, kind):
+        raise Refused(f"job {status.id} has no {kind} jobs: {counts}")
+    return branch.family, counts
