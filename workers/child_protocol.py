@@ -418,6 +418,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         is_unanswered: whether a request with the job's idempotency key may have got no answer.
         service_failure: how another service has failed, if the error shows that.
         has_used_key: whether it has read the job's idempotency key.
+        progress: its last report, which the worker may not have got.
     """
 
     run: int
@@ -443,6 +444,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     is_unanswered: bool = False
     service_failure: ServiceFailure = ""
     has_used_key: bool = False
+    progress: tuple[int, int, str] | None = None
 
 
 class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):

@@ -93,7 +93,7 @@ async def _with_run_approvals(
             stage = run.stages.get(spec.approvals.get(name, ""))
             if kv := kvs.get(places.signal(pipeline, name)):
                 revision = max(revision, kv.mod_revision)
-                approval = f"The run {run.title} got the approval {name} {decode_given(kv.value)}"
+                approval = f"For {run.title}, {name} was approved {decode_given(kv.value)}"
                 texts.append(f"{approval.rstrip()}.")
             elif stage and stage.opened_unix_ms:
                 released_unix_ms = max(released_unix_ms, stage.opened_unix_ms)

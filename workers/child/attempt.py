@@ -345,6 +345,7 @@ class Execution:
             reported_by=frozenset(self.context.reported_by),
             error_class=sendable(self.context.error_class),
             encoded_headline=encoded_headline,
+            progress=self.context.last_report,
         )
 
     def put_off(self, after_ms: int) -> Snoozed:

@@ -11,7 +11,7 @@ from coord.workers.jobs.job import plain_value
 from coord.workers.json_form import as_json
 from coord.workers.pipelines.data_versions import find_unchanged_stage
 from coord.workers.pipelines.explanation import PipelineExplanation
-from coord.workers.pipelines.items.comparison import ItemChange
+from coord.workers.pipelines.items.comparison import ItemChange, ItemChanges
 from coord.workers.pipelines.review import Review
 from coord.workers.pipelines.run import STAGE_ENDED_WELL, Run, StageState
 
@@ -69,8 +69,8 @@ def review_json(review: Review) -> dict[str, Any]:
         {
             "name": stage.name,
             "has_run_before": stage.has_run_before,
-            "counts": stage.items.counts if stage.items else {},
-            "items": list(map(_change_json, stage.items.listed if stage.items else ())),
+            **_changes_json(stage.items or ItemChanges({}, ())),
+            "since_rejection": stage.since_rejection and _changes_json(stage.since_rejection),
         }
         for stage in review.stages
     ]
@@ -81,17 +81,29 @@ def review_lines(review: Review) -> Iterator[str]:
     """Yield what a reviewer has to know as text."""
     yield from review.lines()
     for stage in review.stages:
-        if stage.items is None:
-            continue
-        counts = ", ".join(f"{count} {kind}" for kind, count in stage.items.counts.items())
-        yield f"items of stage {stage.name}: {counts}"
-        for change in map(_change_json, stage.items.listed):
-            before, after = (
-                json.dumps(change[side], ensure_ascii=False) for side in ("before", "after")
-            )
-            values = {"new": after, "vanished": before}.get(change["kind"], f"{before} -> {after}")
-            why = change["why"] and f", because {change['why']}"
-            yield f"  {change['kind']} {change['item']!r}: {values}{why}"
+        if stage.since_rejection:
+            title = f"items of stage {stage.name} since the rejection"
+            yield from _iter_change_lines(title, stage.since_rejection)
+        if stage.items:
+            yield from _iter_change_lines(f"items of stage {stage.name}", stage.items)
+
+
+def _iter_change_lines(title: str, changes: ItemChanges) -> Iterator[str]:
+    yield f"{title}: {', '.join(f'{count} {kind}' for kind, count in changes.counts.items())}"
+    for change in map(_change_json, changes.listed):
+        before, after = (
+            json.dumps(change[side], ensure_ascii=False) for side in ("before", "after")
+        )
+        values = {"new": after, "vanished": before}.get(change["kind"], f"{before} -> {after}")
+        why = change["why"] and f", because {change['why']}"
+        yield f"  {change['kind']} {change['item']!r}: {values}{why}"
+    differing = sum(changes.counts.values()) - changes.counts.get("unchanged", 0)
+    if omitted := differing - len(changes.listed):
+        yield f"  and {omitted} more; --all-items lists them"
+
+
+def _changes_json(changes: ItemChanges) -> dict[str, Any]:
+    return {"counts": changes.counts, "items": list(map(_change_json, changes.listed))}
 
 
 def _change_json(change: ItemChange) -> dict[str, Any]:

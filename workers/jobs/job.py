@@ -504,6 +504,8 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     _type_notes: dict[str, str] | None = None  # of `args`
     _has_read_key: bool = False  # only for a job whose end is recorded
     _branch: Annotated[Branch | None, Since(9, is_optional=True)] = None
+    # The last report of a dead job: done, total and message.
+    _progress: Annotated[tuple[int, int, str] | None, Since(9, is_optional=True)] = None
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield (name, value) pairs, so that `dict(outcome)` can be serialized as JSON."""

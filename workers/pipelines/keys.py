@@ -21,6 +21,7 @@
     pipeline/forget/MS/ID          when to delete all its data
     pipeline/once/KEY/ID           the pipeline that was started with this key
     group/@filling/ID/STAGE/QUEUE  the stage has put only some of its jobs there  value: QUEUE/
+    pipeline/receipt/...           the idempotency keys of signals and rejections; see `receipts`
     pipeline/draft/ID              being written, under its writer's lease
 
 Its jobs are in the groups "pipeline.ID.STAGE", see `coord.workers.jobs.keys`.
@@ -63,6 +64,11 @@ class PipelinePlaces:
     def drafts(self) -> bytes:
         """The prefix of pipelines being written."""
         return self.space.pipelines + b"draft/"
+
+    @property
+    def receipts(self) -> bytes:
+        """The prefix of the receipts of signals and rejections, which a reviewer may write."""
+        return self.space.pipelines + b"receipt/"
 
     @property
     def forget(self) -> bytes:

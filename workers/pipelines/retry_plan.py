@@ -371,6 +371,7 @@ def apply_retry_plan(
                 cause_code="",
                 is_announced=False,
                 _was_rejected=stage_run._was_rejected or stage_run.cause_code == REJECTED,
+                _rejection=stage_run.last_rejection,
             )
         stages[step.stage] = replace(
             stage_run, when=fresh_stage.when, last_round=fresh_stage.last_round

@@ -167,6 +167,8 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     _may_repeat: bool = False
     # Whether a reviewer has rejected it or its period, so that no deadline opens it.
     _was_rejected: bool = False
+    # Who rejected it and why, once a repair has cleared `cause`.
+    _rejection: Annotated[str, Since(9, is_optional=True)] = ""
 
     @property
     def has_started(self) -> bool:
@@ -179,6 +181,11 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         """Whether the stage was skipped because its gate did not open in time."""
         code = self.cause_code or code_of_old_skip(self.cause)
         return self.state is StageState.SKIPPED and code == cause_codes.GATE_TIMEOUT
+
+    @property
+    def last_rejection(self) -> str:
+        """Who last rejected the stage's approval, and why; "" if nobody has."""
+        return self.cause if self.cause_code == cause_codes.REJECTED else self._rejection
 
     @property
     def is_stopped_by_rejection(self) -> bool:

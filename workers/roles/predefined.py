@@ -22,6 +22,7 @@ from coord.workers.jobs.lifecycle.durable import UNDO
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.lifecycle.transitions import queue_limit
 from coord.workers.jobs.operations.signals import ISOLATED_START
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.reconcile.kind import record_key
 from coord.workers.schedules.keys import SchedulePlaces
 
@@ -141,6 +142,7 @@ def reviewer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]
         *viewer(space),
         _grant_pattern(layout.live_pipelines, b"*/signal/*"),
         _grant_pattern(layout.live_pipelines, b"*"),
+        permission("write", PipelinePlaces(layout).receipts, prefix=True),
         _grant_pattern(layout.activity, b""),
     )
 

@@ -571,7 +571,7 @@ def decide_next_step(
         if not held.stop.is_overdue and (
             not outcome.again or held.attempt >= held.job.attempts_max
         ):
-            return _build_dead_decision(held, attempt)
+            return _build_dead_decision(held, attempt, outcome.progress)
         # A negative delay means that the job has not asked for one.
         if after_ms < 0:
             after_ms = retry_time.backoff_wait_ms(held.job, held.attempt, now_unix_ms, draw)
@@ -709,12 +709,21 @@ def cancelled(held: HeldJob, worker: str, now_unix_ms: int, log: str = "") -> En
     return End(msgspec.structs.replace(outcome, saved_job=saved_job, cause_code=code))
 
 
-def _build_dead_decision(held: HeldJob, attempt: Attempt) -> End:
-    """Build the `End` of a job that has failed permanently with `attempt`."""
+def _build_dead_decision(
+    held: HeldJob, attempt: Attempt, progress: tuple[int, int, str] | None = None
+) -> End:
+    """Build the `End` of a job that has failed permanently with `attempt`.
+
+    Without the child's own last `progress`, it keeps the last report that has arrived.
+    """
+    if progress is None and (report := held.last_report):
+        progress = report.done, report.total, report.message
     outcome = _build_outcome(
         held, State.DEAD, attempt.worker, attempt.ended_unix_ms, attempt.cause, attempt.log
     )
-    return End(msgspec.structs.replace(outcome, cause_code=attempt.cause_code), attempt)
+    return End(
+        msgspec.structs.replace(outcome, cause_code=attempt.cause_code, _progress=progress), attempt
+    )
 
 
 def _build_success_outcome(

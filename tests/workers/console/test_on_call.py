@@ -30,6 +30,7 @@ def in_module(page, name, expression, argument):
 def test_messages_keep_names_quotes_and_time_zones(served, page):
     page.open(f"{served.address}/gates")
     unchanged = ["push-1 has no row", "The row's text is 'until 2098-03-04T09:00:00Z'"]
+    unchanged.append("Use `coord schedule run wages --due 2098-03-04T09:00:00Z`")
     messages = [*unchanged, "it runs at 2098-03-04T09:00:00+08:45"]
     shown = in_module(page, "format.js", "argument.map(module.sentence)", messages)
     assert shown == [*unchanged, "It runs at Tue 4 Mar 2098, 09:00 UTC+08:45"]

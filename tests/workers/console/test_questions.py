@@ -67,6 +67,19 @@ def test_waiting_retries_run_now_alone_or_by_their_kind(page, served):
     page.wait_for("h1", "ready")
 
 
+def test_a_dialog_closes_when_the_page_changes(page, served):
+    first, second = enqueue(served, 2)
+    page.open(f"{served.address}/jobs/{first}")
+    page.wait_for("code", first)
+    page.run_with_module("main.js", "module.go(arguments[0])", f"/jobs/{second}")
+    page.wait_for("code", second)
+    page.click("button", "Cancel")
+    page.wait_for("dialog", "Cancel the job send?")
+    page.run("history.back()")
+    page.wait_for("code", first)
+    assert not page.shows("dialog")
+
+
 def schedules(served, work):
     return served.do(lambda jobs: work(ScheduleStore(jobs.client, jobs.places)))
 

@@ -135,6 +135,20 @@ def test_a_reviewer_is_offered_approvals_and_rejections_only(browser):
     }
 
 
+@pytest.mark.parametrize(("action", "body"), [("signals", {}), ("reject", {"reason": "wrong"})])
+def test_a_reviewer_can_repeat_a_decision_with_an_idempotency_key(browser, action, body):
+    stage = {"name": "pay", "jobs": [{"name": "pay"}], "gate": {"type": "approval", "name": "ok"}}
+    log_in(browser, "operator")
+    run = browser.post("/api/v1/pipelines", pipeline={"name": "wages", "stages": [stage]})["id"]
+    log_in(browser, "reviewer")
+    browser.headers["idempotency-key"] = "click-1"
+    path = f"/api/v1/pipelines/{run}/{action}"
+    for _ in range(2):
+        browser.post(path, name="ok", **body)
+    refusal = browser.post(path, 422, name="ok", if_retries=0, **body)
+    assert refusal["code"] == "idempotency_key_reused"
+
+
 def test_a_sheet_derives_names_that_the_role_of_its_first_importer_covers(browser):
     file = base64.b64encode(b"Title,Days,Time\nLunch,daily,11:30").decode()
     path = "/api/v1/schedule-changes/import"

@@ -131,9 +131,9 @@ class Payouts:
         found = self.app.wait(ProblemStore(self.store).list())
         return [problem for problem in found if problem.about.startswith(("schedule", "pipeline"))]
 
-    def review(self):
+    def review(self, **options):
         pipeline = self.last_id
         spec = self.app.pipelines.spec(pipeline)
         run = self.app.pipelines.status(pipeline)
-        review = self.app.wait(read_review(self.store.job_space, pipeline, spec, run))
+        review = self.app.wait(read_review(self.store.job_space, pipeline, spec, run, **options))
         return list(review_lines(review))

@@ -20,6 +20,7 @@ from coord.workers import (
     command_job,
 )
 from coord.workers.pipelines.checks import check
+from coord.workers.pipelines.items import comparison
 from coord.workers.pipelines.spec import JobTemplate
 from tests.workers.pipelines.payouts import BY_PAYEE, DAY, FINANCE, Payouts, Share
 
@@ -69,6 +70,34 @@ def test_a_rejected_correction_does_not_count(shop):
     shop.kit.advance(days=9)
     shop.pay(jazz=100, rock=210, opera=1)
     assert shop.payments[2:] == [("rock", 10), ("opera", 1)]
+
+
+@pytest.mark.parametrize(
+    ("item_key", "counts"),
+    [(BY_PAYEE, "1 unchanged, 1 changed"), ("", "1 unchanged, 1 new, 1 vanished")],
+)
+def test_the_review_of_a_correction_has_the_rejection_and_the_changes_since(item_key, counts):
+    with Payouts(item_key=item_key) as shop:
+        shop.send(jazz=100, rock=9000)
+        shop.app.pipelines.reject(shop.last_id, "finance", "rock has a typo", by="ann")
+        shop.kit.advance(minutes=1)
+        shop.app.pipelines.retry(shop.last_id)
+        shop.kit.advance(minutes=1)
+        assert any("retried" in line and "rock has a typo" in line for line in shop.review())
+        shop.app.pipelines.reject(shop.last_id, "finance", "it is still wrong", by="ann")
+        shop.kit.advance(minutes=1)
+        shop.send(jazz=100, rock=90)
+        review = shop.review()
+        assert any("ann" in line and "it is still wrong" in line for line in review)
+        first_item = review.index(f"items of stage pay since the rejection: {counts}") + 1
+        assert '"90"' in review[first_item]
+
+
+def test_a_review_lists_all_items_on_request(shop, monkeypatch):
+    monkeypatch.setattr(comparison, "ITEMS_LISTED", 1)
+    shop.send(jazz=1, rock=2)
+    assert shop.review()[-1] == "  and 1 more; --all-items lists them"
+    assert sum(line.startswith("  changed") for line in shop.review(all_items=True)) == 2
 
 
 def test_again_and_a_new_stage_name_repeat_no_item(shop):

@@ -42,6 +42,7 @@ from coord.workers.functions.job_progress import read_shown_progress
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.families.counts import RunProgress
 from coord.workers.jobs.families.stops import select_kind
+from coord.workers.jobs.fields.encoded import describe_encoded_values
 from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.fields.tracebacks import short_headline
@@ -138,6 +139,7 @@ class JobDetails(JobDescription):
     descendants: RunProgress | None
     spawned: RunProgress | None
     """The same counts without the children of durable functions: those that can be continued."""
+    last_progress: JsonObject | None
     started_unix_ms: int
     progressed_unix_ms: int
     waits_for: list[JsonObject]
@@ -297,6 +299,7 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
         "progress": None if progress == as_report(counts) else as_json(progress),
         "descendants": counts,
         "spawned": spawned,
+        "last_progress": _describe_last_progress(status),
         "started_unix_ms": running_job.started_unix_ms if running_job else 0,
         "progressed_unix_ms": running_job.progressed_unix_ms if running_job else 0,
         "waits_for": as_json(waits.reasons),
@@ -326,6 +329,14 @@ def _may_have_more_log(attempt: Attempt) -> bool:
     if not attempt.log:  # a lost worker reports nothing, but may have stored a part of the log
         return bool(attempt.cause) and not attempt.started_unix_ms
     return attempt.log.startswith(CUT) or len(attempt.log) == SNOOZE_LOG_CHARS_MAX
+
+
+def _describe_last_progress(status: JobStatus) -> JsonObject | None:
+    """Return what a dead job had reported when it failed."""
+    if status.ending is None or status.ending._progress is None:
+        return None
+    done, total, message = status.ending._progress
+    return {"done": done, "total": total, "message": describe_encoded_values(message)}
 
 
 def _last_error_line(status: JobStatus) -> str:

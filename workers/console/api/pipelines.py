@@ -274,13 +274,25 @@ class ReviewedItem(msgspec.Struct):
     after: JsonObject | None
 
 
+class ReviewedItems(msgspec.Struct):
+    """The items that differ; `counts` has the number of all items for each kind."""
+
+    counts: dict[str, int]
+    items: list[ReviewedItem]
+
+
 class ReviewedStage(msgspec.Struct):
-    """The items of a stage; `counts` has their number for each kind."""
+    """The items of a stage; `counts` has their number for each kind.
+
+    They are compared with what has run before. `since_rejection` compares them with the items that
+    a reviewer has rejected; it is null if there are none.
+    """
 
     name: str
     has_run_before: bool
     counts: dict[str, int]
     items: list[ReviewedItem]
+    since_rejection: ReviewedItems | None
 
 
 class PipelineReview(msgspec.Struct):
@@ -330,14 +342,17 @@ def _searchable_text(run: Run) -> str:
 
 
 @operation("GET /pipelines/{id}/review")
-async def review_pipeline(request: Request, id: Id) -> PipelineReview:
+async def review_pipeline(request: Request, id: Id, all_items: bool = False) -> PipelineReview:
     """Return why a period runs again, which stages have already run, and which items differ.
 
-    Up to 100 items of each kind are listed, with their earlier and their new arguments.
+    Items are listed with their earlier and their new arguments: up to 100 of each kind, or with
+    `all_items` all of them.
     """
     pipelines = console_of(request).pipelines
     run = await pipelines.status(id)
-    review = await read_review(pipelines.job_space, id, await pipelines.spec(id), run)
+    review = await read_review(
+        pipelines.job_space, id, await pipelines.spec(id), run, all_items=all_items
+    )
     return msgspec.convert(review_json(review), PipelineReview)
 
 
@@ -471,7 +486,7 @@ async def signal_pipeline(
         )
 
     signal_key = console.pipelines.places.signal(id, body.name)
-    await _apply_once(request, body, idempotency_key, signal_key, send)
+    await _apply_once(request, body, idempotency_key, signal_key, send, is_decision=True)
     return ChangedPipeline(id)
 
 
@@ -494,7 +509,9 @@ async def reject_pipeline(
         if_retries = plan.prepared if plan else body.if_retries
         await store.reject(id, body.name, body.reason, by=console.user, if_retries=if_retries)
 
-    await _apply_once(request, body, idempotency_key, console.pipelines.places.live, reject)
+    await _apply_once(
+        request, body, idempotency_key, console.pipelines.places.live, reject, is_decision=True
+    )
     return ChangedPipeline(id)
 
 
@@ -584,11 +601,14 @@ async def _apply_once(
     idempotency_key: str,
     effect_prefix: bytes,
     change: Callable[[PipelineStore], Awaitable[str | None]],
+    *,
+    is_decision: bool = False,
 ) -> str | None:
     """Call `change` once per idempotency key, and return the ID of what it created.
 
     The receipt is stored by the transaction that writes under `effect_prefix`. Without an
-    idempotency key, `change` is always called.
+    idempotency key, `change` is always called. The receipt of a decision is where a reviewer may
+    write it.
     """
     job_space = console_of(request).jobs.job_space
     app = request.app.state.application
@@ -598,7 +618,10 @@ async def _apply_once(
 
     if not idempotency_key:
         return await change_with_client(job_space.client)
-    receipt = await receipts_of(request, idempotency_key, body, job_space.places.outbox).once(
+    place = (
+        console_of(request).pipelines.places.receipts if is_decision else job_space.places.outbox
+    )
+    receipt = await receipts_of(request, idempotency_key, body, place).once(
         effect_prefix, change_with_client
     )
     assert receipt is not None

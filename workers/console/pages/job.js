@@ -87,6 +87,7 @@ export function view(job, { query }, { refresh, go, draw }) {
           link(`/pipelines/${job.pipeline.id}?${new URLSearchParams({ stage: job.stage, job: job.id })}`, job.stage),
       ],
       ["Enqueued", absoluteTime(job.created_unix_ms)],
+      ["Last progress", progressText(job.last_progress)],
       ["Reason for cancelling", isCancelled && ending?.cause],
       ["Tags", job.tags.filter((tag) => tag !== SCHEDULE_TAG + schedule).join(", ")],
       ["ID", h("code", null, job.id)],
@@ -148,7 +149,12 @@ export function view(job, { query }, { refresh, go, draw }) {
 function continueButtons(job, schedule, onDone) {
   const options = { style: "small", onDone };
   return schedule
-    ? resumeButtons(job.spawned, `/api/v1/schedules/${encodeURIComponent(schedule)}/continue-run`, { run: job.id }, options)
+    ? resumeButtons(
+        job.spawned,
+        `/api/v1/schedules/${encodeURIComponent(schedule)}/continue-run`,
+        { run: job.id },
+        options,
+      )
     : resumeButtons(job.spawned, `/api/v1/jobs/${encodeURIComponent(job.id)}/continue`, {}, options);
 }
 

@@ -158,7 +158,8 @@ const acknowledgementFields = () => [
 function row(need, all, refresh) {
   const effects = effectsOf(need, all);
   const queue = new URLSearchParams({ queue: need.name });
-  const hasErrors = need.dead > 0 || need.suspended > 0 || need.isRetrying;
+  const isFailing = need.isRetrying && need.problems.some(({ scope }) => scope.endsWith("/failing"));
+  const hasErrors = need.dead > 0 || need.suspended > 0 || isFailing;
   const page = pageOf(need);
   const open = (href, label) => h("a", { class: "button", href }, label);
   const acknowledge = acknowledgeButton([need], all, refresh);

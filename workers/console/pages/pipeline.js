@@ -7,7 +7,7 @@ import { conditions } from "./gates.js";
 import { absoluteTime, badge, facts, link, pageHeader, section, stageState } from "./components.js";
 import { formatShortDuration, pipelineTitle, plural } from "./format.js";
 import { argumentRows, giveUpButton, reasonField, rejectButton } from "./questions.js";
-import { approvalDetails, inputWarnings, reviewDetails } from "./run_questions.js";
+import { approvalDetails, inputWarnings, readReview, reviewDetails } from "./run_questions.js";
 import { resetGraph, stageGraph } from "./stage_graph.js";
 import { jobRow } from "./stage_job.js";
 import { detail, timeAxis } from "./time_axis.js";
@@ -36,7 +36,7 @@ export async function load({ name, query }) {
     get(`${at}?after=${encodeURIComponent(after)}`),
     query.has("job") ? get(`${at}/jobs/${encodeURIComponent(query.get("job"))}`).catch(unlessGone) : null,
     get(`/api/v1/approvals?id=${data.id}`),
-    get(`/api/v1/pipelines/${name}/review`),
+    readReview(`/api/v1/pipelines/${data.id}`),
   ]);
   const title = pipelineTitle(data);
   return { ...data, title, selected, after, page, job, review, needsApproval: data.id in approvals };
@@ -97,7 +97,7 @@ export function view(data, _route, { refresh, draw }) {
         " still apply.",
       ),
     inputWarnings(data),
-    reviewDetails(data.review),
+    reviewDetails(data.review, at),
     data.stages
       .flatMap((stage) => stage.partitions.filter((report) => report.late))
       .map(({ late }) => h("p", { class: "bad" }, `This run is outdated: ${late} succeeded after its gate opened.`)),

@@ -1,26 +1,27 @@
 // What the dialogs show before a run is approved.
 
 import { get } from "./api.js";
-import { jsonText, table } from "./components.js";
-import { h } from "./dom.js";
+import { errorText, jsonText, notify, table } from "./components.js";
+import { h, morph } from "./dom.js";
 import { plural } from "./format.js";
 import { displayJson } from "./json.js";
 
 const STAGES_SHOWN = 4;
 const JOBS_SHOWN = 5; // of each stage
+let listsAllOf = ""; // the path of the pipeline whose items were all requested
 
 /** The `details` of an approval in the pipeline at `path`: its results, and warnings about their input. */
 export const approvalDetails =
   (path, signal, { allowsOutdated = false } = {}) =>
   async () => {
     // Requested only now, because the check reads the history of all upstream runs.
-    const [run, review] = await Promise.all([get(`${path}/details?brief=true&outdated=true`), get(`${path}/review`)]);
+    const [run, review] = await Promise.all([get(`${path}/details?brief=true&outdated=true`), readReview(path)]);
     const stages = stagesBefore(run, signal).filter((stage) => stage.done > 0);
     const results = await Promise.all(stages.slice(0, STAGES_SHOWN).map((stage) => stageResults(path, stage)));
     const consent = h("input", { type: "checkbox", name: "allow_outdated", required: true });
     return [
       Boolean(run.period) && h("p", null, `This run processes the data of ${run.period}.`),
-      reviewDetails(review),
+      reviewDetails(review, path),
       results,
       stages.length > STAGES_SHOWN && notShown(plural(stages.length - STAGES_SHOWN, "earlier stage")),
       inputWarnings(run),
@@ -28,15 +29,35 @@ export const approvalDetails =
     ];
   };
 
-/** What a recomputation repeats, and the items that differ from the earlier runs of its period. */
-export const reviewDetails = (review) => [
-  review.notes.map((text) => h("p", null, text)),
-  review.stages.filter((stage) => Object.keys(stage.counts).length > 0).map(itemChanges),
-];
+/** The review of the pipeline at `path`; with all items, once the user has asked for them. */
+export const readReview = (path) => get(`${path}/review?all_items=${path === listsAllOf}`);
 
-function itemChanges({ name, counts, items }) {
+/** What a recomputation repeats, and the items that differ from a rejected run and from the earlier runs of its period. */
+export function reviewDetails(review, path) {
+  const showAll = async ({ currentTarget }) => {
+    const shown = currentTarget.closest(".review");
+    listsAllOf = path;
+    try {
+      morph(shown, reviewDetails(await readReview(path), path));
+    } catch (error) {
+      notify(errorText(error), "bad");
+    }
+  };
+  const changesOf = (stage) => [
+    stage.since_rejection &&
+      itemChanges(`Items of stage ${stage.name} since the rejection`, stage.since_rejection, showAll),
+    Object.keys(stage.counts).length > 0 && [
+      stage.since_rejection && h("p", null, `Compared with what has already run, stage ${stage.name} has these items:`),
+      itemChanges(`Items of stage ${stage.name}`, stage, showAll),
+    ],
+  ];
+  const notes = review.notes.map((text) => h("p", null, text));
+  return h("div", { class: "review" }, notes, review.stages.map(changesOf));
+}
+
+function itemChanges(title, { counts, items }, showAll) {
   const kinds = Object.entries(counts).map(([kind, count]) => `${count} ${kind}`);
-  const caption = `Items of stage ${name}: ${kinds.join(", ")}`;
+  const caption = `${title}: ${kinds.join(", ")}`;
   if (!items.length) return h("p", null, `${caption}.`);
   const values = (args) => args && h("code", null, displayJson(args));
   const differing = Object.values(counts).reduce((sum, count) => sum + count) - (counts.unchanged ?? 0);
@@ -50,10 +71,15 @@ function itemChanges({ name, counts, items }) {
         ["new", (each) => values(each.after)],
       ],
       items,
-      (each) => each.item,
+      (each) => `${each.item} ${displayJson([each.before, each.after])}`,
     ),
     differing > items.length &&
-      h("p", { class: "quiet" }, `The list omits ${plural(differing - items.length, "item")}.`),
+      h(
+        "p",
+        { class: "acts" },
+        `The list omits ${plural(differing - items.length, "item")}.`,
+        h("button", { type: "button", onclick: showAll }, "Show all items"),
+      ),
   ];
 }
 

@@ -14,9 +14,9 @@ retries it with equal arguments, it still gets that key.
 """
 
 import hashlib
-from collections import Counter
-from collections.abc import Iterator, Mapping
-from typing import Any, Literal
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Literal, Self
 
 import msgspec
 from attrs import define, field, frozen
@@ -76,10 +76,21 @@ class ItemChange(msgspec.Struct, frozen=True):
 
 
 class ItemChanges(msgspec.Struct, frozen=True):
-    """The number of a stage's items of each kind, and the first 100 of each kind that differs."""
+    """The number of a stage's items of each kind, and the items that differ."""
 
     counts: dict[str, int]
     listed: tuple[ItemChange, ...]
+
+    @classmethod
+    def of(cls, changes: Iterable[ItemChange], *, all_items: bool) -> Self:
+        """Count some items, and list the first 100 of each kind, or all."""
+        counts = Counter[str]()
+        listed = []
+        for change in changes:
+            counts[change.kind] += 1
+            if change.kind != "unchanged" and (all_items or counts[change.kind] <= ITEMS_LISTED):
+                listed.append(change)
+        return cls(dict(counts), tuple(listed))
 
 
 @define
@@ -154,19 +165,13 @@ class Comparison:
             doubt=why and f"item {item!r:.100} did not run, because {why}",
         )
 
-    def summarize(self, calls: list[JobTemplate]) -> ItemChanges:
+    def summarize(self, calls: list[JobTemplate], *, all_items: bool = False) -> ItemChanges:
         """Compare all jobs of the stage with their records.
 
         Raises:
             Misuse: two jobs have the same item, or as for `item_of`.
         """
-        counts = Counter[str]()
-        listed = []
-        for change in self._iter_changes(calls):
-            counts[change.kind] += 1
-            if change.kind != "unchanged" and counts[change.kind] <= ITEMS_LISTED:
-                listed.append(change)
-        return ItemChanges(dict(counts), tuple(listed))
+        return ItemChanges.of(self._iter_changes(calls), all_items=all_items)
 
     def _iter_changes(self, calls: list[JobTemplate]) -> Iterator[ItemChange]:
         seen = set()
@@ -205,6 +210,39 @@ class Comparison:
             )
             for name in names
         )
+
+
+def compare_calls(
+    stage: Stage, earlier_calls: Iterable[JobTemplate], calls: Iterable[JobTemplate]
+) -> Iterator[ItemChange]:
+    """Compare two lists of a stage's jobs. Without `item_key`, only equal jobs are the same item.
+
+    Raises:
+        Misuse: an item cannot be named.
+    """
+
+    def content_of(call: JobTemplate) -> dict[str, object]:
+        return {name: value for name, value in call.args.items() if name != stage.id_arg}
+
+    def item_of(call: JobTemplate) -> str:
+        return filled(call.name, stage.item_key, call.args) if stage.item_key else call.name
+
+    def identify(call: JobTemplate) -> object:
+        return item_of(call), None if stage.item_key else canonical_form(content_of(call))
+
+    unmatched = defaultdict[object, list[JobTemplate]](list)
+    for call in earlier_calls:
+        unmatched[identify(call)].append(call)
+    for call in calls:
+        if namesakes := unmatched.get(identify(call)):
+            earlier = namesakes.pop()
+            is_same = _is_equal(content_of(earlier), "", content_of(call), "")
+            kind: ItemKind = "unchanged" if is_same else "changed"
+            yield ItemChange(item_of(call), kind, earlier.args, call.args)
+        else:
+            yield ItemChange(item_of(call), "new", None, call.args)
+    for call in (*namesakes for namesakes in unmatched.values()):
+        yield ItemChange(item_of(call), "vanished", call.args, None)
 
 
 def _is_equal(before: object, note_before: str, after: object, note_after: str) -> bool:

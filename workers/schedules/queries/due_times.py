@@ -380,8 +380,15 @@ def _with_records(past: ScheduleHistory, period: Period, lines: list[Entry]) -> 
         lines.append(_entry_for_record(past, version, record))
     # Show each moved occurrence at its former time too.
     current_times = {record.due_unix_ms for _, record in latest_by_identity.values()}
+    targets_of_moves = set[tuple[object, int]]()
     for version, record in records:
         former_due = record.was_unix_ms
+        # A time that only an earlier move had chosen is abandoned, unless it had passed.
+        is_abandoned = (record.id, former_due) in targets_of_moves
+        if version.what == "move":
+            targets_of_moves.add((record.id, record.due_unix_ms))
+        if is_abandoned and former_due > version.since_unix_ms:
+            continue
         if (
             not (period.has(former_due) and _shows_former_time(version, record))
             or former_due in current_times

@@ -35,10 +35,11 @@ LINES_APART_S = 1.0
 
 @click.command(name="show")
 @click.argument("id_", metavar="ID")
+@click.option("--all-items", is_flag=True, help="List all changed items, not 100 of each kind.")
 @watch_option
 @write_out()
 @with_job_store
-async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
+async def show(store: JobStore, form: Format, id_: str, all_items: bool, watch: bool) -> None:
     """Show the progress of each stage.
 
     Includes each stage's conditions, with their current values and targets. For a recomputation,
@@ -55,7 +56,9 @@ async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
 
     async def show_now() -> PipelineExplanation:
         explanation = await pipelines.explain(id_, brief=form is not Format.JSON)
-        review = await read_review(store.job_space, id_, await pipelines.spec(id_), explanation.run)
+        review = await read_review(
+            store.job_space, id_, await pipelines.spec(id_), explanation.run, all_items=all_items
+        )
         print_result(
             form,
             lambda: explanation_json(explanation) | {"review": review_json(review)},

@@ -136,3 +136,14 @@ def test_an_interrupted_action_says_how_far_it_came(monkeypatch):
         assert (action["done"], action["error"]) == (4, "there is no leader")
 
     in_office(play)
+
+
+def test_a_dead_job_keeps_its_last_progress():
+    async def play(office):
+        (job_id,) = await enqueue(office, "convert", {})
+        await office.kit.run()
+        assert len(await office.kit.jobs(state=State.DEAD)) == 1
+        details = await office.get(f"/jobs/{job_id}/details")
+        assert details["last_progress"] == {"done": 57, "total": 100, "message": "pages"}
+
+    in_office(play)

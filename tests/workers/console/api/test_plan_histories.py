@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from coord.workers import App, AsyncFlow
+from coord.workers import App, AsyncFlow, Context, NoRetry
 from coord.workers.gates.conditions import Approval, Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.jobs.job import Job
@@ -109,6 +109,12 @@ async def open_office():
     @app.job(name="read")
     async def read(file: str) -> None:
         raise OSError(f"cannot read {file!r}")
+
+    @app.job(name="convert")
+    async def convert(ctx: Context) -> None:
+        for page in range(58):
+            ctx.progress(page, 100, "pages")
+        raise NoRetry("page 57 is empty")
 
     @app.job(name="pay")
     async def pay(flow: AsyncFlow) -> None:

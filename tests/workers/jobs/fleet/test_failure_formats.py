@@ -1,4 +1,4 @@
-"""What format level 9 stores about failing jobs matches the golden file."""
+"""What format level 9 stores about failing jobs and rejected stages matches the golden file."""
 
 from pathlib import Path
 
@@ -6,7 +6,9 @@ import msgspec
 import pytest
 
 from coord.workers.jobs.fields.cause_codes import KEY_EXPIRED
-from coord.workers.jobs.job import Attempt, Job, Turn
+from coord.workers.jobs.job import Attempt, Job, JobOutcome, Turn
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.run import StageRun
 from coord.workers.steward.retry_turns import TurnEntry
 
 pytestmark = pytest.mark.quick
@@ -16,6 +18,8 @@ RECORDS = (
     Job("pay", history=(Attempt(2, "stopped", cause_code=KEY_EXPIRED),), _unanswered_unix_ms=1000),
     Job("push", due_unix_ms=602_000, _turn=Turn(7, 2000, 602_000)),
     TurnEntry("q", "500000000000000050000", "coord/queue/q/ready/500000000000000060000", 6),
+    JobOutcome(State.DEAD, "convert", _progress=(57, 100, "pages")),
+    StageRun(_was_rejected=True, _rejection="rejected by ann: a typo"),
 )
 
 

@@ -237,6 +237,12 @@ def test_unsent_occurrences_stay_listed_with_the_reason(kit):
     assert sent == ["04 07:00", "06 06:00"]
 
 
+def test_an_undone_move_leaves_no_line_on_the_abandoned_day(kit):
+    move = app.schedules.act_on_occurrences("move", [TODAY], to="2031-03-04T07:00")
+    app.schedules.undo_action(move.action)
+    assert [line.outcome for line in (*day(), *day("2031-03-04"))] == ["planned", "planned"]
+
+
 def test_a_move_survives_a_deployment_and_keeps_its_local_time(kit):
     app.schedule("s", "0 18 * * SAT", push.call(), zone="Europe/London")
     assert act("move", day("2031-03-29")[0].occurrence, to="2031-03-31", zone="UTC") == ""
