@@ -54,7 +54,7 @@ export async function findActions() {
   isAsking = false;
 }
 
-/** Forget the actions of a user who has logged out. */
+/** Forget the actions of the previous user. */
 export function forgetActions() {
   followed.clear();
   draw();

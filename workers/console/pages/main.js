@@ -1,7 +1,6 @@
 // Shows the page for the current URL, and updates it when the cluster changes.
 
 import { BASE_PATH, clearSession, get, getSession, loadRights, post } from "./api.js";
-import { findActions, forgetActions } from "./bulk_progress.js";
 import { errorText, link, notify, PAGE_OPENED } from "./components.js";
 import { h, morph } from "./dom.js";
 import { hasUnkeptDrafts } from "./drafts.js";
@@ -160,7 +159,6 @@ function showLogIn(current) {
 /** Show the page again after a log-in or log-out. */
 async function restart() {
   clearSession();
-  forgetActions();
   wasLoggedIn = false;
   await Promise.all([openFirstPage(), drawUser()]);
 }
@@ -170,7 +168,10 @@ async function openFirstPage() {
   if (!readRoute().part) await loadRights();
   if (!readRoute().part && hasOnlySomeSchedules()) history.replaceState(null, "", `${BASE_PATH}/schedules?view=day`);
   await open({ anew: true });
-  if (shown?.data) findActions();
+  // Imported only now, so that it does not delay the page.
+  const { findActions, forgetActions } = await import("./bulk_progress.js");
+  forgetActions();
+  if (!main.querySelector(".log-in")) findActions();
 }
 
 function draw() {

@@ -1,7 +1,6 @@
 // The dialog for every change: it shows the server's plan, and confirms exactly that plan.
 
 import { ApiError, isAllowed, withoutEffect } from "./api.js";
-import { followAction } from "./bulk_progress.js";
 import {
   beforeAndAfter,
   change,
@@ -70,6 +69,7 @@ export async function confirmPlan(label, path, body = {}, options = {}) {
     if (!confirmed) return null;
     let { response } = confirmed;
     if (response.after) {
+      const { followAction } = await import("./bulk_progress.js");
       const last = await followAction(confirmed.plan.token, titleOf(confirmed.plan), response);
       if (last.error) throw new ApiError(`${plural(last.done, "job")} done, then ${last.error}`, 0, "partly done");
       const refused = Array(last.refused).fill({ error: last.refusal });
