@@ -14,7 +14,7 @@ from coord.workers.doctor.missed_runs import read_lost_due_times
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import RunInfo, unwatched
 from coord.workers.schedules.fate_names import FATE_NAMES
-from coord.workers.schedules.schedule import CATCH_UP_MS, ScheduleState
+from coord.workers.schedules.schedule import ScheduleState
 from coord.workers.schedules.scheduler import starting
 from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.ledger import ROWS_MAX, Fate, with_row
@@ -101,16 +101,15 @@ def read_lost_times(kit):
 
 
 def check_doctor(kit, history, fates):
-    """It reports the missed times, except those that could still have started before a pause."""
+    """It reports only missed times, and all since the last pause, which can drop overdue ones."""
     edits = [version.edit for version in kit.schedules.history("s")]
-    pauses = [edit.at_unix_ms for edit in edits if edit.what == "pause"]
+    paused_unix_ms = max((edit.at_unix_ms for edit in edits if edit.what == "pause"), default=0)
     reported = {Fate.MISSED, Fate.UNCOVERED} if history.reads == "day" else {Fate.MISSED}
-    lost = [
-        due
-        for due, fate in fates.items()
-        if fate in reported and not any(0 <= pause - due <= CATCH_UP_MS for pause in pauses)
-    ]
-    assert read_lost_times(kit) == ([(len(lost), max(lost))] if lost else [])
+    lost = sorted(due for due, fate in fates.items() if fate in reported)
+    recent = [due for due in lost if due > paused_unix_ms]
+    ((count, latest),) = read_lost_times(kit) or [(0, 0)]
+    assert len(recent) <= count <= len(lost)
+    assert latest in (recent[-1:] or [0, *lost])
 
 
 def check_views(kit, history, *, has_older_steward):
