@@ -20,8 +20,8 @@ from coord.workers.schedules.sheets.cells import NumberCell
 from coord.workers.schedules.sheets.csv_file import Table
 from coord.workers.schedules.sheets.workbook import read_workbook
 
-CPU_S_MAX = 20
-WAIT_S_MAX = 90  # including the wait for other uploads
+CPU_S_MAX = 60  # the largest plain workbook that the console takes needs about a third
+WAIT_S_MAX = 240  # including the wait for other uploads
 MEMORY_BYTES_MAX = 192 * 1024 * 1024  # in addition to what the process needs to start
 TABLE_CELLS_MAX = 1_000_000
 TABLE_CHARS_MAX = 16_000_000
