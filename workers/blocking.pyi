@@ -225,6 +225,10 @@ class JobStore:
         self, job_id: JobId | str, *, failed: bool = ..., interrupted: bool = ..., by: str = ...
     ) -> None:
         """Start the spawned jobs that a cancellation has stopped, with their original arguments."""
+    def cancel_tagged(
+        self, tag: str, reason: str = ..., *, now: bool = ..., by: str = ...
+    ) -> dict[JobId, State]:
+        """Cancel the jobs that have exactly this tag, in all queues, as `cancel` does."""
     def move(
         self,
         job_id: JobId | str,
@@ -262,7 +266,9 @@ class JobStore:
         """Retry a dead job, at its original position in the queue and with its attempts reset."""
     def list(self, queue: str, state: State | str, limit: int = ..., after: str = ...) -> Page:
         """Return a page of a queue's jobs of one state, by priority and time of arrival."""
-    def every(self, queue: str, state: State | str) -> Iterator[JobStatus]:
+    def every(
+        self, queue: str | None = ..., state: State | str | None = ..., *, tag: str | None = ...
+    ) -> Iterator[JobStatus]:
         """Iterate over a queue's jobs in one state. Pages are read at different times."""
     def counts(self, queue: str) -> dict[State, int]:
         """Return the number of jobs of a queue in each state, all at one revision."""

@@ -234,7 +234,16 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             stored["using"] = using
         fits = not misfit(task, args, kwargs)  # or it would wait for a release that takes it
         defaults = job_type.signature.defaults if options.unique else NO_DEFAULTS
-        return Call(name, stored, options, Any, fits, self.app.codecs, defaults=defaults)
+        return Call(
+            name,
+            stored,
+            options,
+            Any,
+            fits,
+            self.app.codecs,
+            defaults=defaults,
+            tag_templates=options.tags,
+        )
 
     def check_arguments(self, task: Any, args: Any, kwargs: Any) -> None:
         """Raise BadArguments for a call that a worker would certainly refuse."""

@@ -83,7 +83,13 @@ class EventHandlers(Registry):
             self._runnables[handler.name] = evolve(
                 self._runnables[handler.name], handles_events=True
             )
-            template = new_job(handler.name, handler.default_options, {}, 0)
+            template = new_job(
+                handler.name,
+                handler.default_options,
+                {},
+                0,
+                tag_templates=handler.default_options.tags,
+            )
             job = msgspec.structs.replace(template.job, checked=True)
             self._subscriptions[handler.name] = Subscription(
                 types=subscribed_types,

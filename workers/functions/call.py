@@ -22,6 +22,7 @@ from coord.workers.jobs.calls.order import skips_dead, with_order, with_partitio
 from coord.workers.jobs.fields.fillings import filling_of
 from coord.workers.jobs.fields.headers import MODULE
 from coord.workers.jobs.fields.partition_names import partition_name
+from coord.workers.jobs.fields.tag_templates import fill_tags
 from coord.workers.jobs.fields.templates import filled, limit_names
 from coord.workers.jobs.fields.type_notes import (
     NotedArguments,
@@ -89,6 +90,7 @@ def new_job(
     *,
     checked: bool = False,
     codecs: Codecs | None = None,
+    tag_templates: tuple[str, ...] = (),
 ) -> NewJob:
     """Return the job to enqueue.
 
@@ -99,12 +101,13 @@ def new_job(
         now_unix_ms: the current time, from which delays and periods are counted.
         checked: whether the arguments were checked against the function.
         codecs: encode the arguments, after templates and the unique key have used them.
+        tag_templates: the tags that the function declares.
 
     Raises:
         BadArguments: a template names an argument that was not given.
         Misuse: a limit is invalid (see `limit_of`), or the job would expire before it is due.
     """
-    return _make_job_builder(name, options, now_unix_ms, checked, codecs)(args)
+    return _make_job_builder(name, options, now_unix_ms, checked, codecs, tag_templates)(args)
 
 
 def _make_job_builder(
@@ -113,6 +116,7 @@ def _make_job_builder(
     now_unix_ms: int,
     checked: bool,
     codecs: Codecs | None,
+    tag_templates: tuple[str, ...],
     module: str = "",
     defaults: Defaults = NO_DEFAULTS,
 ) -> Callable[[dict[str, object]], NewJob]:
@@ -120,7 +124,8 @@ def _make_job_builder(
     unique = options.unique
     limits = with_order(options.limits, options.order)
     has_templates = "{" in "".join(limits)
-    has_keys = has_templates or unique or options.partition
+    has_tag_templates = "{" in "".join(tag_templates)
+    has_keys = has_templates or has_tag_templates or unique or options.partition
     job = replace(
         options.job_template,
         name=name,
@@ -166,6 +171,8 @@ def _make_job_builder(
             call_job = replace(call_job, unique=key, key_filling=key_filling(unique, args, codecs))
         if has_templates:
             call_job = replace(call_job, limits=limit_names(name, limits, args))
+        if has_tag_templates:
+            call_job = replace(call_job, tags=fill_tags(name, job.tags, tag_templates, args))
         if options.partition:
             call_job = replace(call_job, partition=partition_name(name, options.partition, args))
             call_job = with_partition_order(call_job, options.queue)
@@ -289,6 +296,7 @@ class Call(Generic[R_co]):  # noqa: UP046  # checkers would not infer its varian
     _restore: Callable[[Mapping[str, object]], Mapping[str, object]] | None = attrs.field(
         default=None, eq=False, repr=False
     )
+    _tag_templates: tuple[str, ...] = attrs.field(default=(), eq=False, repr=False)
 
     def with_headers(self, headers: Mapping[str, str]) -> Call[R_co]:
         """Return a copy with additional headers, replacing headers that have the same names."""
@@ -307,8 +315,8 @@ class Call(Generic[R_co]):  # noqa: UP046  # checkers would not infer its varian
     def _make_builder(self, now_unix_ms: int) -> Callable[[dict[str, object]], NewJob]:
         since_unix_ms = self.created_unix_ms or now_unix_ms
         return _make_job_builder(
-            self.name, self.options, since_unix_ms, self.checked, self.codecs, self.module,
-            self.defaults,
+            self.name, self.options, since_unix_ms, self.checked, self.codecs, self._tag_templates,
+            self.module, self.defaults,
         )  # fmt: skip
 
 
@@ -403,9 +411,7 @@ def apply_enqueue_hooks[R](call: Call[R], hooks: Iterable[EnqueueHook]) -> Call[
         hooked_call = hook.before_enqueue(hooked_call)
     if hooked_call.args is not call.args and not notes_of(hooked_call.args):
         hooked_call = attrs.evolve(hooked_call, args=keep_notes(call.args, hooked_call.args))
-    # A hook that builds a call of its own must not switch off the encryption.
-    return (
-        hooked_call
-        if hooked_call.codecs is call.codecs
-        else attrs.evolve(hooked_call, codecs=call.codecs)
-    )
+    # A hook that builds a call of its own must not switch off the encryption, or the templates.
+    if hooked_call.codecs is call.codecs and hooked_call._tag_templates == call._tag_templates:
+        return hooked_call
+    return attrs.evolve(hooked_call, codecs=call.codecs, tag_templates=call._tag_templates)

@@ -277,6 +277,7 @@ class Catalog:
             codecs=self.codecs(name),
             declared=declared,
             defaults=declaration.defaults if declaration else NO_DEFAULTS,
+            tag_templates=declared.tags,
         )
 
     def check_params(self, params: Mapping[str, object]) -> None:

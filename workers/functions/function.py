@@ -199,7 +199,7 @@ class JobType[**P, R]:
         return Call(
             self.name, plain, self.default_options, returns, True, codecs, 0, self._module,
             self._declared, self.signature.defaults if self.default_options.unique else NO_DEFAULTS,
-            self.signature.restore_some,
+            self.signature.restore_some, self._declared.tags,
         )  # fmt: skip
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:

@@ -22,6 +22,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     queue/Q/left/KIND/room/WORKER   that worker has room, and is about to enter the idle line
     queue/Q/left/KIND/idle/    the line of idle workers that can run this kind
                                (ready jobs that pass a closed gate are a kind too)
+    queue/Q/left/@tag/         the jobs by their tags; see `tag_index`
 
     due/MS/KIND/ID             what to do with a job at a Unix time (in ms, 16 hex digits)
     cancel/ID                  a request to cancel a running job
@@ -98,6 +99,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
     feature/level-N/NAME       a worker knows this level, under its lease; see `format_level`
     feature/@steward           producers may admit jobs while this holds   value: Compare
+    feature/@ended/~by-tag     newer jobs are in the index of tags; see `tag_index`
     feature/@ended/~data-epoch data versions are valid while this exists; see `data_epoch`
     hold/WHY                   no worker may enter while such a key exists; see `holds`
     hold/@level-4              the same, only for workers of earlier releases
@@ -172,6 +174,8 @@ class QueueKeys:
     """What a worker needs to run left jobs, by kind."""
     left_jobs: bytes = _prefixed_field("left/")
     """Entries and lines for left jobs, by kind."""
+    tags: bytes = _prefixed_field("left/@tag/")
+    """The index of jobs by tag."""
 
     def held_by(self, worker: str) -> bytes:
         """Return the prefix of the jobs held by one worker."""
@@ -731,6 +735,11 @@ class Places:
         It is not named after `@ended`, because elsewhere that word means a job or a pipeline.
         """
         return self.features + b"@ended/"
+
+    @property
+    def tags_indexed(self) -> bytes:
+        """The key whose creation marks the start of the index of tags; see `tag_index`."""
+        return self.tombstones + b"~by-tag"
 
     @property
     def data_epoch(self) -> bytes:

@@ -12,6 +12,7 @@ from contextlib import aclosing
 from functools import cache, partial
 
 from coord.aliases import Duration, refuses_bare_ms, to_ms, to_seconds
+from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
@@ -33,10 +34,12 @@ from coord.workers.jobs.operations import (
     wakeup,
 )
 from coord.workers.jobs.operations.ids import is_row_id, parse_job_id, resolved
+from coord.workers.jobs.operations.tag_cancellation import find_tagged_work
 from coord.workers.jobs.queries import descendants, listing, lookup, queues, waits
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.queries.tagged import every_tagged
 from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
 from coord.workers.jobs.queries.waits import IndexedOutcome, SharedWaits, collect
 from coord.workers.jobs.states import State, parse_state
@@ -278,6 +281,26 @@ class JobStore:
         family, progress = await descendants.find_resumable(self.job_space, status, kind)
         await resume(self.job_space, family, progress, kind)
 
+    @recorded("tag", "cancel", is_rare=True)
+    async def cancel_tagged(
+        self, tag: str, reason: str = "", *, now: bool = False, by: str = ""
+    ) -> dict[JobId, State]:
+        """Cancel the jobs that have exactly this tag, in all queues, as `cancel` does.
+
+        This also stops the jobs that they have started, even if a tagged job has finished, as long
+        as its result is stored. Jobs that are enqueued during or after the call may still run.
+        After an error, some jobs may be cancelled already, and you can repeat the call.
+
+        Returns:
+            For each job that had anything to stop, what `cancel` returns.
+
+        Raises:
+            Misuse: the tag is empty.
+        """
+        work = await find_tagged_work(self.job_space, tag)
+        cancel_one = partial(cancellation.cancel, self.job_space, reason=reason, now=now, by=by)
+        return await work.cancel(self.job_space, cancel_one)
+
     @recorded("job")
     async def move(
         self,
@@ -424,8 +447,22 @@ class JobStore:
         """
         return await listing.list_jobs(self.job_space, queue, parse_state(state), limit, after)
 
-    def every(self, queue: str, state: State | str) -> AsyncIterator[JobStatus]:
-        """Iterate over a queue's jobs in one state. Pages are read at different times."""
+    def every(
+        self, queue: str | None = None, state: State | str | None = None, *, tag: str | None = None
+    ) -> AsyncIterator[JobStatus]:
+        """Iterate over a queue's jobs in one state. Pages are read at different times.
+
+        With `tag`, iterate over the jobs that have exactly this tag, newest first. The queue and
+        the state are then optional.
+
+        Raises:
+            Misuse: the tag is empty; or there is none, and the queue or the state is missing.
+        """
+        if tag is not None:
+            states = frozenset(State if state is None else [parse_state(state)])
+            return every_tagged(self.job_space, tag, () if queue is None else [queue], states)
+        if queue is None or state is None:
+            raise Misuse("every() needs a queue and a state, or a tag")
         return listing.every_job(self.job_space, queue, parse_state(state))
 
     async def counts(self, queue: str) -> dict[State, int]:

@@ -41,6 +41,7 @@ from coord.workers.jobs.calls.checks import (
 from coord.workers.jobs.calls.order import skips_dead
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.partition_names import uses_any
+from coord.workers.jobs.fields.tag_templates import tags_not_using
 from coord.workers.jobs.fields.templates import named_arguments, templates_not_using
 from coord.workers.jobs.job import encode_job, rank
 from coord.workers.jobs.lifecycle import retry_time
@@ -107,8 +108,8 @@ def check_call(what: str, call: JobTemplate, awaited: Collection[str] = ()) -> N
     Args:
         what: where the job is, for the error.
         call: the job.
-        awaited: arguments that the pipeline adds later; limits named after them are only checked
-            then.
+        awaited: arguments that the pipeline adds later; limits and tags named after them are only
+            checked then.
 
     Raises:
         Misuse: the message says what is wrong.
@@ -124,6 +125,7 @@ def check_call(what: str, call: JobTemplate, awaited: Collection[str] = ()) -> N
     if call.latest_wins:
         check_latest_wins(call.partition, has_own_order=call.order is not None)
     call = call.with_all_limits(templates_not_using(call.all_limits, awaited))
+    call = replace(call, tags=tags_not_using(call.tags, awaited))
     if uses_any(call.partition, awaited):
         call = replace(call, partition="", latest_wins=False)
     try:

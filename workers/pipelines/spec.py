@@ -40,6 +40,7 @@ from coord.workers.jobs.calls.order import (
 )
 from coord.workers.jobs.fields.headers import exchange_headers
 from coord.workers.jobs.fields.partition_names import partition_name
+from coord.workers.jobs.fields.tag_templates import finish_tags
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.fields.type_notes import (
     fit_into_job,
@@ -131,7 +132,7 @@ class JobTemplate(
             stored_job(self),
             name=self.name,
             args=self.args,
-            tags=self._job_tags,
+            tags=finish_tags(self.name, self._job_tags, self.args),
             created_unix_ms=now_unix_ms,
             expires_unix_ms=now_unix_ms + self.expires_after_ms if self.expires_after_ms else 0,
             limits=limit_names(self.name, self.all_limits, self.args),

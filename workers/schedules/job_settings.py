@@ -23,6 +23,7 @@ from coord.workers.jobs.calls.order import split_order, with_order, with_partiti
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.encoded import SEAL, marks_of, split_encoded
 from coord.workers.jobs.fields.headers import SCHEDULE_KEY, SCHEDULE_NO_KEY
+from coord.workers.jobs.fields.tag_templates import recover_templates
 from coord.workers.jobs.fields.templates import limit_of, templates_not_using
 from coord.workers.jobs.fields.type_notes import (
     add_note_headers,
@@ -59,7 +60,7 @@ def job_options_of(schedule: Schedule) -> dict[str, Any]:
 def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) -> Schedule:
     """Return a schedule with another `job`, other `args` or other JOB_OPTIONS.
 
-    Limits that are named after arguments follow them. Another function brings its declared
+    Limits and tags that are named after arguments follow them. Another function brings its declared
     options, except for those that were set for this schedule. A `retry_for` stays a time, unless
     the settings replace it by another number of attempts.
 
@@ -70,9 +71,7 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
     name = settings.get("job", old_job.name)
     # Choose the options: the old ones that stay, overridden by the given settings.
     declared_options = catalog.options(old_job.name) or JobOptions()
-    kept_options = job_options_of(schedule) | _recover_limit_templates(
-        old_job, declared_options, catalog
-    )
+    kept_options = job_options_of(schedule) | _recover_templates(old_job, declared_options, catalog)
     kept_options["headers"] = without_notes(old_job.headers)
     if name != old_job.name:
         catalog.require(name)
@@ -120,7 +119,11 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
         options = attrs.evolve(call.options, headers=headers)
     # Build a job as an enqueue would, and copy the fields that follow from its options.
     rebuilt_job = new_job(
-        name, attrs.evolve(options, unique=None, delay_ms=0, at=None), args, 0
+        name,
+        attrs.evolve(options, unique=None, delay_ms=0, at=None),
+        args,
+        0,
+        tag_templates=(catalog.options(name) or JobOptions()).tags,
     ).job
     job = replace(
         job,
@@ -259,18 +262,18 @@ def _check_templates_can_follow(
     templates = with_order(
         () if "limits" in settings else declared.limits,
         None if "order" in settings else declared.order,
-    )
+    ) + (() if "tags" in settings else declared.tags)
     for name in readable_args(old_job.name, old_job.args, catalog)[1]:
         is_changed = settings.get("args", old_job.args).get(name) != old_job.args[name]
         if is_changed and templates_not_using(templates, [name]) != templates:
-            detail = f"a limit or order key is named after the encoded argument {name!r}"
+            detail = f"a tag, limit or order key is named after the encoded argument {name!r}"
             raise BadArguments(
                 f"{old_job.name}: {detail}; to change it, name the application with -A"
             )
 
 
-def _recover_limit_templates(job: Job, declared: JobOptions, catalog: Catalog) -> dict[str, Any]:
-    """Return a job's limits and order key as the declared templates that produced them."""
+def _recover_templates(job: Job, declared: JobOptions, catalog: Catalog) -> dict[str, Any]:
+    """Return a job's limits, order key and tags as the declared templates that produced them."""
     args, _ = readable_args(job.name, job.args, catalog)
     templates = {}
     for template in with_order(declared.limits, declared.order):
@@ -278,4 +281,5 @@ def _recover_limit_templates(job: Job, declared: JobOptions, catalog: Catalog) -
             templates[limit_of(job.name, template, args)] = template
     limit_templates = tuple(templates.get(limit, limit) for limit in job.limits)
     limits, order = split_order(limit_templates, skip=job.skip_if_dead)
-    return {"limits": limits, "order": order}
+    tags = recover_templates(job.name, job.tags, declared.tags, args)
+    return {"limits": limits, "order": order, "tags": tags}

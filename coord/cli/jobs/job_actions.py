@@ -21,6 +21,7 @@ from coord.workers.jobs.families.stops import select_kind
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.purge import end_each
+from coord.workers.jobs.operations.tag_cancellation import find_tagged_work
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -32,6 +33,7 @@ from coord.workers.pipelines.job_repair import plan_job_retry
 @click.option(
     "--all-of", "queue", metavar="QUEUE", help="Cancel all unfinished jobs of this queue."
 )
+@click.option("--tag", help="Cancel the jobs of all queues that have exactly this tag.")
 @click.option("--reason", default="", help="Reason to record.")
 @click.option("--now", is_flag=True, help="End durable functions without undoing their work.")
 @YES
@@ -42,6 +44,7 @@ async def cancel(
     form: Format,
     job_ids: Sequence[JobId],
     queue: str | None,
+    tag: str | None,
     reason: str,
     now: bool,
     yes: bool,
@@ -59,18 +62,27 @@ async def cancel(
     Example:
         coord job cancel mail:5000000000000012a0000 --reason "wrong address"
         coord job cancel --all-of mail --yes
+        coord job cancel --tag customer:acme
     """
-    if bool(job_ids) == bool(queue):
-        raise click.UsageError("pass job IDs, or use --all-of QUEUE")
+    if sum(map(bool, (job_ids, queue, tag is not None))) != 1:
+        raise click.UsageError("pass job IDs, or use --all-of QUEUE or --tag TAG")
+
+    async def cancel_one(job_id: JobId) -> State:
+        state = await store.cancel(job_id, reason, now=now)
+        _print_state(job_id, state, form)
+        return state
+
+    if tag is not None:
+        work = await find_tagged_work(store.job_space, tag)
+        found = [*work.parents, *work.others]
+        await confirm_for_jobs(store.job_space, found, yes, "cancel", skips_undos=now)
+        await work.cancel(store.job_space, cancel_one)
+        return
     wanted = list(job_ids)
     if queue:
         for state in (State.RUNNING, *WAITING):
             wanted += [status.id async for status in store.every(queue, state)]
         await confirm_for_jobs(store.job_space, wanted, yes, "cancel", skips_undos=now)
-
-    async def cancel_one(job_id: JobId) -> None:
-        _print_state(job_id, await store.cancel(job_id, reason, now=now), form)
-
     await end_each(store.job_space, wanted, cancel_one)
 
 

@@ -1,6 +1,7 @@
 """`coord job list`: the jobs that are under way, and the newest of those that have ended."""
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import aclosing
 from functools import partial
 
 import click
@@ -18,9 +19,11 @@ from coord.workers.formatting.job_text import JOB_COLUMNS, job_json, job_row
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import mark_of
+from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.queries.listing import first_jobs, newest_jobs
 from coord.workers.jobs.queries.lookup import find_all
 from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.queries.tagged import every_tagged
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
 
@@ -50,7 +53,7 @@ _ENDED = ((State.DEAD,), (State.CANCELLED, State.EXPIRED, State.DONE))
     help="Only jobs in this state. May be repeated.",
 )
 @click.option("--name", help="Only jobs of this function.")
-@click.option("--tag", help="Only jobs with this tag.")
+@click.option("--tag", help="Only jobs with exactly this tag; the newest if there are many.")
 @click.option(
     "--version",
     type=click.IntRange(1),
@@ -103,6 +106,7 @@ async def list_(
         coord job list
         coord job list mail --state running --watch
         coord job list mail --state dead -w json
+        coord job list --tag customer:acme
         coord job list --waits-for approval --published team=legal
     """
     wanted = [state for state in _ORDER if not states or state in map(State, states)]
@@ -114,8 +118,9 @@ async def list_(
             return False
         return (not name or status.name == name) and (not tag or tag in status.tags)
 
-    async def show_all() -> None:
-        queues = [queue] if queue else await store.queues()
+    async def read_jobs(queues: Sequence[str]) -> list[JobStatus]:
+        if tag and find is first_jobs:
+            return await _newest_tagged(store.job_space, tag, queues, wanted, limit + 1, is_wanted)
         waiting = [state for state in wanted if find is not first_jobs or state not in ENDED]
         jobs: list[JobStatus] = []
         for queue_name in queues:  # one more than is shown tells whether the list is cut
@@ -129,8 +134,15 @@ async def list_(
                 listed = {status.id for status in jobs}  # which may have ended since
                 newest = await newest_jobs(store.job_space, queues, some, room, is_wanted)
                 jobs += [status for status in newest if status.id not in listed]
+        return jobs
+
+    async def show_all() -> None:
+        jobs = await read_jobs([queue] if queue else await store.queues())
         is_cut = len(jobs) > limit
-        jobs = sorted(jobs[:limit], key=_place_in_list)
+        jobs = jobs[:limit]
+        if tag:  # in the order in which the queues are read without a tag
+            jobs.sort(key=lambda job: (job.id.queue, _ORDER.index(job.state), job.id.item))
+        jobs.sort(key=_place_in_list)
         _print_jobs(
             jobs, {} if ids else await suspended_lines(store.job_space, jobs), form, ids=ids
         )
@@ -138,6 +150,27 @@ async def list_(
 
     prefix = store.places.queue(queue).prefix if queue else store.places.queues
     await shown(store.client, prefix, show_all, watch=watch)
+
+
+async def _newest_tagged(
+    job_space: JobSpace,
+    tag: str,
+    queues: Sequence[str],
+    states: Sequence[State],
+    limit: int,
+    wanted: Callable[[JobStatus], bool],
+) -> list[JobStatus]:
+    """Return the newest matching jobs with a tag, preferring the unfinished and then the dead."""
+    jobs: dict[JobId, JobStatus] = {}
+    for group in ([State.RUNNING], WAITING, *_ENDED):
+        if len(jobs) < limit and (some := {*group} & {*states}):
+            async with aclosing(every_tagged(job_space, tag, queues, some)) as statuses:
+                async for status in statuses:
+                    if wanted(status):
+                        jobs.setdefault(status.id, status)
+                    if len(jobs) == limit:
+                        break
+    return list(jobs.values())
 
 
 def _place_in_list(job: JobStatus) -> tuple[int, str]:

@@ -63,6 +63,7 @@ def web(endpoints: str) -> Iterator[coord.Client]:
         {"partition": "2026-03-02/north", "latest_wins": False},
         {"queue": "slow"},
         {"limits": ["smtp"]},
+        {"tags": ["customer:acme"]},
     ],
 )
 def test_queue_role_enqueues_and_cancels_with_every_index_and_logs_events(endpoints, options):

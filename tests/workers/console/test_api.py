@@ -16,6 +16,7 @@ from coord.workers.jobs.lifecycle.transitions import end_held
 from coord.workers.jobs.states import State
 from coord.workers.outbox.receipts import enqueue_rows
 from coord.workers.outbox.rows import Row
+from coord.workers.worker.membership.tag_index_start import mark_tags_indexed
 from simulation.jobs.harness.hand_worker import HandWorker
 from tests.workers.console.conftest import Browser
 from tests.workers.console.served import bury
@@ -125,6 +126,15 @@ def test_jobs_that_match_are_cancelled_and_deleted(browser: Browser) -> None:
     gone = browser.post("/api/v1/bulk/jobs/delete", match={"state": ["cancelled"]})
     assert gone["done"] == 3
     assert [job["name"] for job in browser.get("/api/v1/jobs")["jobs"]] == ["keep"]
+
+
+def test_all_jobs_with_a_tag_are_cancelled_page_by_page(browser: Browser) -> None:
+    browser.call(lambda: mark_tags_indexed(browser.jobs.client, browser.jobs.places))
+    enqueue(browser, *[Job("send", tags=("acme",))] * 300, *[Job("send", tags=("acme2",))] * 1_500)
+    first = browser.post("/api/v1/bulk/jobs/cancel", match={"tag": "acme"})
+    second = browser.post("/api/v1/bulk/jobs/cancel", match={"tag": "acme"}, after=first["after"])
+    assert (first["done"], second["done"], second["after"]) == (256, 44, "")
+    assert browser.get("/api/v1/bulk/jobs/count?state=ready")["count"] == 1_500
 
 
 def test_errors_say_what_is_wrong(browser: Browser) -> None:

@@ -44,4 +44,8 @@ def test_nothing_is_left_of_jobs_that_ended_long_ago_but_rules_and_the_dead() ->
         kit.advance(days=60)  # for the record of the purge
         own = [f"coord/limit/few/{part}" for part in ("bucket", "rule", "spent/")]
         own.append("coord/statistics/.last/done/work")
-        assert everything(kit)[1:] == ["coord/feature/@recording", *own]
+        assert everything(kit)[1:] == [
+            "coord/feature/@ended/~by-tag",
+            "coord/feature/@recording",
+            *own,
+        ]

@@ -55,6 +55,7 @@ from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.operations.purge import CHUNK_JOBS, must_end_newest_first
+from coord.workers.jobs.operations.tag_cancellation import can_be_cancelled
 from coord.workers.jobs.queries.descendants import as_report, count_spawned, has_work_to_stop
 from coord.workers.jobs.queries.error_details import is_waiting_for_retry, message_of
 from coord.workers.jobs.queries.listing import Page
@@ -223,7 +224,10 @@ async def list_jobs(
     after: After = "",
     order: Literal["newest"] | None = None,
 ) -> JobPage:
-    """Return a page of the matching jobs, sorted by queue and state, or newest first."""
+    """Return a page of the matching jobs, sorted by queue and state, or newest first.
+
+    A search by `tag` is always newest first.
+    """
     console = console_of(request)
     wanted = await make_filter(request, _parse_match(request))
     reading = wanted.reading or msgspec.UNSET
@@ -460,7 +464,7 @@ async def _plan_for_match(request: Request, action: JobAction, match: Match, rev
     wanted = await make_filter(request, match)
 
     async def find_page(after: str, until_revision: int) -> tuple[Sequence[JobStatus], str]:
-        page = await _search(console, wanted, APPLIES[action.verb], COUNT_JOBS, after)
+        page = await _search_for_action(console, wanted, action.verb, COUNT_JOBS, after)
         return await action.keep_counted(job_space, page.jobs, until_revision), page.after
 
     def describe_match(status: JobStatus) -> str:
@@ -493,10 +497,9 @@ async def _find_jobs_to_change(
 
     For a cancel or delete, the jobs selected by `must_end_newest_first` come first, newest first.
     """
-    if (
-        action not in _ACTIONS_THAT_END_JOBS or "/" in after
-    ):  # only cursors from `search` contain "/"
-        return await _search(console, wanted, APPLIES[action], ACT_JOBS, after)
+    # A search by tag is newest first anyway. Only cursors from `search` contain "/".
+    if action not in _ACTIONS_THAT_END_JOBS or wanted.match.tag or "/" in after:
+        return await _search_for_action(console, wanted, action, ACT_JOBS, after)
     match = wanted.match
     leading_page = await search_newest(
         job_space=console.jobs.job_space,
@@ -518,6 +521,19 @@ async def _find_jobs_to_change(
         ),
         remaining_page.after,
     )
+
+
+async def _search_for_action(
+    console: Console, wanted: JobFilter, action: Action, limit: int, after: str
+) -> Page:
+    """Like `_search`. Cancelling by tag also stops the jobs that finished jobs have started."""
+    if action != "cancel" or not wanted.match.tag:
+        return await _search(console, wanted, APPLIES[action], limit, after)
+    page = await _search(console, wanted, frozenset(State), limit, after)
+    jobs = [
+        status for status in page.jobs if await can_be_cancelled(console.jobs.job_space, status)
+    ]
+    return Page(tuple(jobs), page.after)
 
 
 async def change_jobs(
@@ -552,6 +568,7 @@ async def _search_newest_first(
         limit=limit,
         after=after,
         may_match=wanted.may_match,
+        tag=match.tag,
     )
 
 
@@ -566,10 +583,25 @@ async def read_start_time(console: Console, status: JobStatus) -> int:
 async def _search(
     console: Console, wanted: JobFilter, allowed_states: frozenset[State], limit: int, after: str
 ) -> Page:
-    """Return a page of the matching jobs in `allowed_states`, sorted by queue and state."""
+    """Return a page of the matching jobs in `allowed_states`.
+
+    They are sorted by queue and state, but newest first in a search by tag.
+    """
     match = wanted.match
     queues = sorted(match.queue or await console.jobs.queues())
     states = allowed_states & match.states
+    if match.tag:
+        page = await search_newest(
+            console.jobs.job_space,
+            queues,
+            states,
+            wanted,
+            limit,
+            after,
+            wanted.may_match,
+            match.tag,
+        )
+        return Page(page.jobs, page.after)
     return await search(
         job_space=console.jobs.job_space,
         queues=queues,

@@ -66,6 +66,7 @@ export function view({ records, after, unfinished }, { query }, { go, refresh })
 
 function pageOf(kind, name) {
   if (kind === "setting") return `/keys?${new URLSearchParams({ key: name })}`;
+  if (kind === "tag") return `/jobs?${new URLSearchParams({ tag: name })}`;
   return WITHOUT_PAGES[kind] ?? (WITH_ICONS.includes(kind) ? `/${kind}s/${encodeURIComponent(name)}` : "/");
 }
 

@@ -27,6 +27,10 @@ import { startDraft, startForm } from "./start_form.js";
 import { journal } from "./journal.js";
 
 const LABELS = { retry: "Retry", cancel: "Cancel", delete: "Delete", wake: "Run now" };
+/** Each tag leads to the jobs that have it. */
+const tagLinks = (tags) =>
+  tags.length > 0 && tags.map((tag, at) => [at ? ", " : "", link(`/jobs?${new URLSearchParams({ tag })}`, tag)]);
+
 const SCHEDULE_TAG = "schedule:";
 const NEVER_UNIX_MS = Date.UTC(9999, 0);
 const LOG_MS = 1_000; // between two requests for the log
@@ -89,7 +93,7 @@ export function view(job, { query }, { refresh, go, draw }) {
       ["Enqueued", absoluteTime(job.created_unix_ms)],
       ["Last progress", progressText(job.last_progress)],
       ["Reason for cancelling", isCancelled && ending?.cause],
-      ["Tags", job.tags.filter((tag) => tag !== SCHEDULE_TAG + schedule).join(", ")],
+      ["Tags", tagLinks(job.tags.filter((tag) => tag !== SCHEDULE_TAG + schedule))],
       ["ID", h("code", null, job.id)],
     ),
     cause

@@ -295,7 +295,7 @@ class JobOptions:
         default=(),
         converter=_to_name_tuple,
         metadata=_option_metadata(
-            "Labels that you can search for.",
+            "Labels to find and cancel jobs by. Those of a function can be templates.",
             "none",
             "--tag",
             check=partial(check_names, "tags", most=TAGS_MAX),

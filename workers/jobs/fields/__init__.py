@@ -1,6 +1,7 @@
 """Types and validation for individual job fields. No I/O, and no dependency on `Job`.
 
 names, limit_names, templates  names that users give, and names made from arguments
+tag_templates                  the tags that are made from arguments
 partition_names                the date or time, and the source, that a job's data belongs to
 fillings                       detects different values that give the same unique key
 owners                         the durable functions that share a job by its unique key

@@ -6,6 +6,7 @@ unanswered                     stops a retry whose idempotency key may have been
 lone_failures, aside_jobs      whether a failing job holds up other work; those that do not
 error_kinds, events            the index of errors, and the events that a transition also writes
 item_records                   what the jobs of a scheduled pipeline have done, for its reruns
+tag_index                      the index of jobs by tag
 partition_records              the state of each job with a partition, for queue conditions
 uncancel                       saves a cancelled job in its outcome, and restores it
 expiries                       records that jobs have expired

@@ -5,7 +5,7 @@ condition and the same changes. If their limits or families differ, the entries 
 those are not in the rows. The operation then moves all of its jobs or none.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 
 from coord.client import ops
@@ -26,12 +26,14 @@ from coord.workers.jobs.families.index import FamilyKeys
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.tag_index import buckets_of
 
 ROWS_MIN = 4  # for fewer jobs, single steps cost no more
 ROWS_MAX = 128
 # With these, a full operation fits into a request, also for members that need its expansion.
 ROW_VALUE_BYTES_MAX = 2048
 _LIMITS_MAX = 4
+_TAGS_MAX = 4
 _ENTRIES_MAX = 256  # per operation; nested lists share the limit of operations with their parents
 
 Bulk = ForEach | Txn
@@ -62,8 +64,10 @@ def admit_many(places: Places, queue: str, limits: RowLimits, parked: Sequence[K
 
 
 def can_end_many(job: Job) -> bool:
-    """Tell whether `end_many` can finish a successful job: only limits and a family index it."""
+    """Tell whether `end_many` can finish a successful job: few indexes may list it."""
     if job.unique or job.expires_unix_ms or job.group or job.is_durable or job.partition:
+        return False
+    if job.tags and len(buckets_of(job.tags)) > _TAGS_MAX:
         return False
     if job.history and (job._spawned_in or job._failing):  # an index may list it as failing
         return False
@@ -108,6 +112,17 @@ def end_many(
     return _all_or_none(
         op, _build_unconditional_ops(Column(keys.folder("job"), delete=True), entries)
     )
+
+
+def with_tag_entries(
+    places: Places, queue: str, op: Bulk, tags_by_item: Mapping[str, tuple[str, ...]], lease: int
+) -> Bulk:
+    """Extend `end_many`, so that the entries in the index of tags last as long as the outcomes."""
+    entries = [
+        bucket + item.encode() for item, tags in tags_by_item.items() for bucket in buckets_of(tags)
+    ]
+    column = Column(places.queue(queue).tags, lease=lease, delete=not lease)
+    return _all_or_none(op, _build_unconditional_ops(column, entries)) if entries else op
 
 
 def unless_counted(places: Places, queue: str, op: Bulk) -> Bulk:

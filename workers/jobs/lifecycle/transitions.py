@@ -55,6 +55,7 @@ from coord.workers.jobs.lifecycle import (
     attempts,
     partition_records,
     retry_time,
+    tag_index,
     unanswered,
 )
 from coord.workers.jobs.lifecycle.durable import FlowKeys, is_interrupted, mark_restarted
@@ -208,7 +209,9 @@ def _due_key(places: Places, unix_ms: int, kind: DueKind, job: bytes) -> bytes:
     return places.due_at(unix_ms) + kind.value.encode() + b"/" + job
 
 
-def enqueue(places: Places, queue: str, priority: int, job: Job, now_unix_ms: int) -> PendingTxn:
+def enqueue(  # noqa: C901 - one test for each index
+    places: Places, queue: str, priority: int, job: Job, now_unix_ms: int
+) -> PendingTxn:
     """Build the transaction that enqueues a job.
 
     The first operation is the sequenced put of the job, whose reply contains the key and thus the
@@ -256,6 +259,8 @@ def enqueue(places: Places, queue: str, priority: int, job: Job, now_unix_ms: in
             operations.append(
                 due_put_beside(places, until, stem, DueKind.FORGET_UNIQUE, job.unique)
             )
+    if job.tags:
+        operations += tag_index.build_enqueue_ops(places, queue, rank_digit, job.tags)
     if job.partition:
         operations.append(partition_records.add_record(places, queue, job))
     if job.group:
@@ -563,6 +568,7 @@ def replay(
     if expires_unix_ms:
         operations.append(due_put(places, expires_unix_ms, job_id, DueKind.EXPIRE))
     operations += order.build_reenter_line_ops(places, job_id, job)
+    operations += tag_index.build_put_ops(places, job_id, job.tags)
     if job.partition:
         operations.append(partition_records.record_retry(places, job_id, job))
         operations.append(partition_records.delete_mark(places, job_id, job))
@@ -609,6 +615,7 @@ def purge_dead(places: Places, job_id: JobId, kv: KeyValue, job: Job | None) -> 
             held_keys = filter(None, (job.unique, job._declared_key))
             operations += [ops.delete(keys.holder(unique)) for unique in held_keys]
         operations += build_unindex_error_ops(places, job_id, job, State.DEAD)
+        operations += tag_index.build_delete_ops(places, job_id, job.tags)
         operations += [] if job.skip_if_dead else order.build_leave_line_ops(places, job_id, job)
     return PendingTxn((ops.modified(kv.key, "==", kv.mod_revision),), tuple(operations))
 
@@ -623,7 +630,12 @@ def cancel_dead_job(
     if job._spawned_in:
         operations.append(family_index.build_cancel_dead_op(places, job_id.encode(), job))
     if job.result_ttl_ms:
-        operations.remove(ops.delete(outcome_key))
+        for deletion in (
+            ops.delete(outcome_key),
+            *tag_index.build_delete_ops(places, job_id, job.tags),
+        ):
+            operations.remove(deletion)
+        operations += tag_index.build_put_ops(places, job_id, job.tags, lease)
         operations.append(ops.put(outcome_key, encode_record(outcome, job), lease=lease))
     return PendingTxn(purge.compare, tuple(operations))
 
@@ -707,6 +719,8 @@ def end_steps(  # noqa: C901 - one test for each index
         operations.append(build_index_error_op(places, job_id, job, State.DEAD))
     elif job.result_ttl_ms:
         operations.append(ops.put(queue_keys.done + item, encode_record(ending, job), lease=lease))
+    if job.tags:
+        operations += tag_index.build_end_ops(places, job_id, job, ending.state, lease)
     for limit in job.limits:
         operations += [ops.delete(places.admitted(limit) + encoded_id)]
     if job.limits and (ending.state is not State.DEAD or job.skip_if_dead):

@@ -19,7 +19,7 @@ from coord.workers.jobs.job import (
     own_args,
 )
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import partition_records
+from coord.workers.jobs.lifecycle import partition_records, tag_index
 from coord.workers.jobs.lifecycle.error_kinds import build_index_error_op, is_retrying
 from coord.workers.jobs.lifecycle.transitions import (
     DueKind,
@@ -78,6 +78,7 @@ def put_back(
     operations: list[TxnOp] = [
         ops.delete(queue_keys.done + item),
         *order.build_reenter_line_ops(places, job_id, job),
+        *tag_index.build_put_ops(places, job_id, job.tags),
     ]
     compare: tuple[Compare, ...] = ()
     if job.due_unix_ms > now_unix_ms:
@@ -117,6 +118,7 @@ def put_back_dead(places: Places, job_id: JobId, job: Job, outcome: bytes) -> Pe
         ops.put(queue_keys.dead + job_id.item.encode(), encode_job(job)),
         ops.put(queue_keys.done + job_id.item.encode(), outcome),
         build_index_error_op(places, job_id, job, State.DEAD),
+        *tag_index.build_put_ops(places, job_id, job.tags),
     ]
     if not job.skip_if_dead:
         operations += order.build_reenter_line_ops(places, job_id, job)

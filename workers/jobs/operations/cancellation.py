@@ -221,7 +221,7 @@ async def cancelled(
             "`coord queue purge --help`",
             ErrorCode.MALFORMED,
         )
-    job = replace(found.job, result_ttl_ms=0, tags=(), history=()) if is_bare else found.job
+    job = replace(found.job, result_ttl_ms=0, history=()) if is_bare else found.job
     if is_bare and not (found.job.was_started or found.job.history or found.attempt):
         job = replace(job, _stage_note=None)  # it has had no effect, so it needs no item record
     now_unix_ms = job_space.timer.now_unix_ms()
@@ -234,7 +234,7 @@ async def cancelled(
         log=log,
         created_unix_ms=job.created_unix_ms,
         ended_unix_ms=now_unix_ms,
-        tags=job.tags,
+        tags=() if is_bare else job.tags,
         history=job.history,
         saved_job=save_job(attempts.parked(job, found.kv)) if is_requested else None,
     )

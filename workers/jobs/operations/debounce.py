@@ -43,7 +43,7 @@ from coord.workers.jobs.fields.owners import new_entry, owner_of, with_owners
 from coord.workers.jobs.job import DAY_MS, Job, JobId, encode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import attempts, partition_records
+from coord.workers.jobs.lifecycle import attempts, partition_records, tag_index
 from coord.workers.jobs.lifecycle.error_kinds import build_unindex_error_ops
 from coord.workers.jobs.lifecycle.transitions import (
     EMPTY_TXN,
@@ -203,6 +203,9 @@ def join(
             _unique_entry_key(places, job_id, job), with_owners(entry, owners) if owners else entry
         )
     )
+    if job.tags != waiting.tags:
+        operations += tag_index.build_delete_ops(places, job_id, waiting.tags, kept=job.tags)
+        operations += tag_index.build_put_ops(places, job_id, job.tags)
     is_later = kv.key.startswith(places.queue(job_id.queue).later)
     operations += build_unindex_error_ops(places, job_id, waiting, State.LATER) if is_later else []
     if not is_later:
@@ -239,6 +242,7 @@ def build_withdraw_txn(places: Places, waiting: JobStatus) -> PendingTxn:
     operations: list[TxnOp] = [
         *map(ops.delete, keys),
         *forget_left(places, job_id, waiting.kv, job),
+        *tag_index.build_delete_ops(places, job_id, job.tags),
     ]
     if waiting.state is State.LATER:
         operations.append(due_delete(places, job.due_unix_ms, job_id, DueKind.RUN))

@@ -24,7 +24,7 @@ from coord.workers.jobs.fleet.functions import Parameters, decode_functions, las
 from coord.workers.jobs.job import Job, JobId, JobOutcome, encode_job, encode_outcome, rank
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle import attempts, tag_index
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.error_kinds import (
     build_index_error_op,
@@ -175,6 +175,8 @@ def _build_move_txn(
     operations: list[TxnOp] = [
         ops.delete(status.kv.key),
         ops.delete(queue_keys.done + item),  # an old redirect, if the job moves back
+        *tag_index.build_delete_ops(places, old_id, job.tags),
+        *tag_index.build_put_ops(places, new_id, job.tags),
     ]
     operations += forget_left(places, old_id, status.kv, job)
     for limit in job.limits:

@@ -28,6 +28,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fleet.functions import wanted_by
 from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
+from coord.workers.jobs.lifecycle import tag_index
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, purge_dead, retract_left
 from coord.workers.jobs.log_pages import delete_logs
@@ -356,4 +357,5 @@ async def _build_drop_txn(job_space: JobSpace, status: JobStatus, *, is_bare: bo
     unchanged = ops.modified(status.kv.key, "==", status.kv.mod_revision)
     is_durable = status.ending is not None and status.ending.journal
     journal = [ops.delete(FlowKeys(job_space.places, status.id).history)] if is_durable else []
-    return PendingTxn((unchanged,), (ops.delete(status.kv.key), *journal))
+    tags = tag_index.build_delete_ops(job_space.places, status.id, status.tags)
+    return PendingTxn((unchanged,), (ops.delete(status.kv.key), *journal, *tags))

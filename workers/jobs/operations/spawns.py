@@ -34,7 +34,7 @@ from coord.workers.jobs.fields.fillings import clashes
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import partition_records
+from coord.workers.jobs.lifecycle import partition_records, tag_index
 from coord.workers.jobs.operations.debounce import can_stand_for
 from coord.workers.jobs.operations.enqueue import build_enqueue_txn, limited
 
@@ -106,6 +106,7 @@ def _build_pending_ops(places: Places, new: NewJob) -> list[TxnOp]:
         ops.put(job_prefix, encode_job(job), sequence=True),
         ops.put(places.spawns_of(job.unique) + id_prefix, policy, same_sequence=True),
         *order.build_enter_line_ops(places, job, id_prefix),
+        *tag_index.build_enqueue_ops(places, new.queue, priority_digit, job.tags),
     ]
     if job.group:
         operations.append(ops.put(places.group_open(job.group) + id_prefix, same_sequence=True))
@@ -134,6 +135,7 @@ def spawn_bytes(job: Job, value: bytes) -> int:
     if job.key_filling:
         value = encode_job(replace(job, key_filling=""))
     index_bytes = len(job.partition.encode()) + 3 * len(job._spawned_in)
+    index_bytes += tag_index.ENTRY_BYTES * len(tag_index.buckets_of(job.tags))
     return len(value) + index_bytes + (KEYS_BYTES if job.unique else 0)
 
 
@@ -197,10 +199,11 @@ def origin_of(places: Places, job_id: JobId, entry: KeyValue, job: Job) -> Origi
     Its condition fails if the spawn was enqueued, cancelled or woken meanwhile.
     """
     key = places.queue(job_id.queue).later + job_id.item.encode()
-    operations = [
+    operations: list[TxnOp] = [
         ops.delete(key),
         ops.delete(entry.key),
         *order.build_leave_line_ops(places, job_id, job),
+        *tag_index.build_delete_ops(places, job_id, job.tags),
     ]
     if job.group:
         operations.append(ops.delete(places.group_open(job.group) + job_id.encode()))

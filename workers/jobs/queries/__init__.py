@@ -3,6 +3,7 @@
 status                   a job as users see it: `JobStatus`, and the fields of its JSON
 lookup, business_keys    one job, by its id or by its unique key
 listing, search, newest  the jobs of one queue or of several, in bounded pages
+tagged                   the jobs that have a tag
 waits                    waits for jobs to finish, using watches
 uncommitted              refuses a wait that the caller's own transaction would block
 queues, queue_patterns   queues as a whole, and those that match a pattern

@@ -57,7 +57,10 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
             args, encoded = split_encoded(call.args)
             checked_call = catalog.call(call.name, args, changes, (*stage.added_args, *encoded))
             call = _apply_options(
-                call, checked_call.options, has_own_time="retry_for_ms" in changes
+                call,
+                checked_call.options,
+                checked_call._tag_templates,
+                has_own_time="retry_for_ms" in changes,
             )
             has_all_args = not (stage.added_args or encoded)
             return with_stage_key(call, checked_call, has_all_args=has_all_args)
@@ -73,7 +76,8 @@ def pipeline_as_data(pipeline: Pipeline, catalog: Catalog) -> Any:
     plain = msgspec.to_builtins(pipeline, builtin_types=(bytes,))
     calls = (*stage.calls for stage in pipeline.stages)
     for call, (_, call_data) in zip(calls, _iterate_call_data(plain), strict=True):
-        declared = _apply_options(call, catalog.options(call.name) or JobOptions())
+        options = catalog.options(call.name) or JobOptions()
+        declared = _apply_options(call, options, options.tags)
         for name in JobTemplate.__struct_fields__:
             if name in ("name", "args"):
                 continue
@@ -90,7 +94,11 @@ def _as_input(call: JobTemplate) -> JobTemplate:
 
 
 def _apply_options(
-    call: JobTemplate, options: JobOptions, *, has_own_time: bool = False
+    call: JobTemplate,
+    options: JobOptions,
+    tag_templates: tuple[str, ...],
+    *,
+    has_own_time: bool = False,
 ) -> JobTemplate:
     """Rebuild a job template with `options`, except for their delay and start time.
 
@@ -98,7 +106,9 @@ def _apply_options(
     """
     declared = None if has_own_time else options
     # The stage decides when the job starts.
-    return stage_call(call.name, attrs.evolve(options, delay_ms=0, at=None), call.args, declared)
+    return stage_call(
+        call.name, attrs.evolve(options, delay_ms=0, at=None), call.args, declared, tag_templates
+    )
 
 
 def _iterate_call_data(plain: Any) -> Iterator[tuple[str, dict[str, Any]]]:

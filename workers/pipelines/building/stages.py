@@ -33,6 +33,7 @@ from coord.workers.functions.hooks import Hooks, select_enqueue_hooks
 from coord.workers.gates.conditions import Arrived
 from coord.workers.jobs.calls.options import JobOptions, options_like
 from coord.workers.jobs.fields.partition_names import name_or_template, uses_any
+from coord.workers.jobs.fields.tag_templates import fill_known_tags
 from coord.workers.jobs.fields.templates import fill_known_limits, templates_not_using
 from coord.workers.jobs.fields.type_notes import (
     add_note_headers,
@@ -61,7 +62,12 @@ def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
     """
     refuse_non_calls(calls)
     plain_templates = (
-        (call, stage_call(call.name, call.options, by_name(call.args), call.declared))
+        (
+            call,
+            stage_call(
+                call.name, call.options, by_name(call.args), call.declared, call._tag_templates
+            ),
+        )
         for call in calls
     )
     templates = (
@@ -96,7 +102,7 @@ def template_with(job: JobType[..., Any], args: dict[str, object]) -> JobTemplat
     known_part: AppCall[object] = AppCall(
         job.name, args, options, codecs=job._app.codecs, declared=job._declared
     )
-    call = stage_call(job.name, options, args, job._declared)
+    call = stage_call(job.name, options, args, job._declared, job._declared.tags)
     call = with_stage_key(call, known_part, has_all_args=False)
     return DeclaredCall.checking(call, partial(job.signature.check, args))
 
@@ -209,7 +215,11 @@ def _apply_hooks(call: JobTemplate, stage: Stage, hooks: Sequence[Hooks]) -> Job
 
 
 def stage_call(
-    name: str, options: JobOptions, args: dict[str, object], declared: JobOptions | None
+    name: str,
+    options: JobOptions,
+    args: dict[str, object],
+    declared: JobOptions | None,
+    tag_templates: tuple[str, ...],
 ) -> JobTemplate:
     """Build the template for a job of a stage; raise Misuse if it has a delay or start time.
 
@@ -225,6 +235,7 @@ def stage_call(
         options.job_template, name=name, args=dict(args), limits=(), latest_wins=options.latest_wins
     )
     named = for_keys(args) if type(args) is PackedArguments else args
+    job = replace(job, tags=fill_known_tags(name, job.tags, tag_templates, named))
     call = JobTemplate.of(options.queue, options.priority, job)
     call = replace(
         call, limits=options.limits, order=options.order, expires_after_ms=options.expires_after_ms

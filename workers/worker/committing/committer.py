@@ -38,6 +38,7 @@ from coord.workers.jobs.lifecycle.bulk_transitions import (
     end_many,
     moved,
     unless_counted,
+    with_tag_entries,
 )
 from coord.workers.jobs.lifecycle.events import emit_job_end
 from coord.workers.jobs.lifecycle.transitions import (
@@ -342,6 +343,10 @@ class Committer:
                 op = end_many(
                     self._places, queue, limits, self._worker, kvs, records, lease, families
                 )
+                if tags := {
+                    each.held.id.item: each.held.job.tags for each in rows if each.held.job.tags
+                }:
+                    op = with_tag_entries(self._places, queue, op, tags, lease)
                 bulks.append((unless_counted(self._places, queue, op), rows))
         return bulks
 

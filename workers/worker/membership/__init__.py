@@ -7,6 +7,7 @@ chores         the work of those two roles
 chore_import   imports that work after the first jobs have started
 subscriptions  the event handlers of its application
 deleted_handlers  removes the subscriptions of those that it no longer has
+tag_index_start   marks since when the index of tags is complete
 rules_mirror   the rules that the space records for its workers
 clock_check    compares its clock with those of the members
 exit_rules     lets it leave after a number of jobs, or when idle

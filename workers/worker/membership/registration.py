@@ -23,6 +23,7 @@ from coord.workers.jobs.fleet.holds import build_holds_read, describe_hold, requ
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.partition_records import declare_queues
 from coord.workers.worker.claiming.losses import mark_recording
+from coord.workers.worker.membership.tag_index_start import INDEX_LEVEL, mark_tags_indexed
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker_registry import (
     WorkerCommand,
@@ -96,6 +97,8 @@ class Registration:
         """
         await self._wait_for_old_workers()
         await mark_recording(self._client, self._places)
+        if self._format_level >= INDEX_LEVEL:
+            await mark_tags_indexed(self._client, self._places)
         try:
             return await self._register()
         except Unavailable as error:
@@ -137,7 +140,7 @@ class Registration:
                 self._places, self._name, self._session.lease, self._format_level
             )
             delete_tombstones = ops.delete(
-                self._places.tombstones, range_end=self._places.data_epoch
+                self._places.tombstones, range_end=self._places.tags_indexed
             )
             is_own_entry = ops.leased(self._key, "==", self._session.lease)
             read_holds = build_holds_read(self._places)

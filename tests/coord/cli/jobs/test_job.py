@@ -266,6 +266,16 @@ def test_cancelling_a_whole_queue_counts_jobs_and_asks_for_confirmation(coord_co
     assert coord_command("job", "cancel").exit_code == 2
 
 
+def test_jobs_are_listed_and_cancelled_by_an_exact_tag(coord_command: Any) -> None:
+    ids = [submitted(coord_command, "send", "--queue", queue, "--tag", "acme") for queue in "ab"]
+    submitted(coord_command, "send", "--tag", "acme2")
+    assert coord_command("job", "list", "--tag", "acme", "--ids").stdout.split() == ids
+    assert "cancel 2 jobs" in coord_command("job", "cancel", "--tag", "acme").stderr
+    assert coord_command("job", "cancel", "--tag", "", "--all-of", "a", "--yes").exit_code == 2
+    done = coord_command("job", "cancel", "--tag", "acme", "--yes")
+    assert sorted(done.stdout.splitlines()) == [f"{job_id} cancelled" for job_id in ids]
+
+
 def test_a_dead_job_is_shown_with_its_cause_and_can_be_tried_again(coord_command: Any) -> None:
     job_id = submitted(coord_command, "send", "--queue", "mail")
     early = coord_command("job", "retry", str(job_id))
