@@ -9,7 +9,7 @@ file is called:
 - has cells in the column `revision`: an export. Its rows stay in their sheets, and no row counts as
   deleted. In `plan_import`, this is `partial=True`.
 - most of its rows are in a sheet with the same dates, and they are at least half of that sheet;
-  or it has all rows of a sheet: a new version of that sheet.
+  or it has all rows of a sheet, or only rows of it: a new version of that sheet.
 - has no row and no upcoming message in common with any sheet: a new sheet.
 - any other file: nothing is preselected.
 

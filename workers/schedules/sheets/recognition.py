@@ -356,7 +356,7 @@ def _compare_sheets(
             for name in shared
         )
         is_mostly_same = same_count > row_count - same_count and same_count >= len(missing)
-        is_certain = is_mostly_same or same_count == len(owned)
+        is_certain = is_mostly_same or (same_count > 0 and same_count in (len(owned), row_count))
         names = tuple(schedule.name for schedule in missing)
         last_imported_count = sum(owners[name][-1] == source for name in shared)
         rank = (

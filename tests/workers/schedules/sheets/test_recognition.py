@@ -113,6 +113,7 @@ Jam,2031-03-12,9:00,C"""
     ("text", "source", "is_doubtful"),
     [
         (MARCH.replace("03-10", "03-13"), "main", False),
+        ("Title,Text\nLunch,Corrected", "main", False),
         (MARCH.replace("-03-", "-04-"), None, True),
         ("Title,Date,Time,Text\nLunch,2031-04-10,9:00,X\nEggs,2031-04-11,9:00,Y", None, True),
         ("Title,Date,Time,Text\nBrunch,2031-03-10,9:00,Größe", None, True),
