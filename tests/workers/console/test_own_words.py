@@ -1,7 +1,6 @@
 """Pages show titles and plain words, and not derived names, flags or Python arguments."""
 
 import base64
-from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -69,9 +68,14 @@ def test_activity_and_refusals_name_a_push_by_its_title_or_message(browser):
 @pytest.mark.integration
 def test_an_overdue_push_needs_attention(browser, monkeypatch):
     monkeypatch.setattr("coord.workers.console.needs.STEWARD_DELAY_MS", 0)
-    due = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=3)
-    (name,) = load(browser, f"title,at,text\nLunch,{due.isoformat()},Soup")
-    (need,) = until(lambda: browser.get("/api/v1/overview")["needs"])
+    settings = {"job": "push", "every": "1s", "title": "Lunch"}
+    browser.post("/api/v1/schedules", name="a", settings=settings)
+
+    def find_needs():
+        needs = browser.get("/api/v1/overview")["needs"]
+        return [need for need in needs if need["kind"] == "schedule"]  # the host may be busy too
+
+    (need,) = until(find_needs)
     assert (need["title"], need["severity"]) == ("Lunch", "warning")
     assert need["texts"] == ["is overdue, because no worker is running"]
-    assert browser.get("/api/v1/overview")["titles"] == {name: "Lunch"}
+    assert browser.get("/api/v1/overview")["titles"] == {"a": "Lunch"}
