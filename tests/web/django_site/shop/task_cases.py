@@ -62,7 +62,11 @@ def passing_on(function):
 
 
 @task
-@job_options(limits=["customer.{customer}"], order=Order("sync.{customer}", on_dead="skip"))
+@job_options(
+    limits=["customer.{customer}"],
+    order=Order("sync.{customer}", on_dead="skip"),
+    tags="customer:{customer}",
+)
 def sync(customer: str, pages: int = 1):
     ran.append((customer, pages))
     return pages
@@ -137,6 +141,7 @@ class AsJobs(InNewApp, TestCase):
         self.app.enqueue(call_of(sync, "acme", 2))
         kit.run()
         assert {job.ending.limits[0] for job in kit.jobs()} == {"customer.acme"}
+        assert len(list(self.app.jobs.every(tag="customer:acme"))) == 3
         assert [each for each in ran if each != "acme"] == [("acme", 1), ("acme", 1), ("acme", 2)]
         passed = [sync.get_result(result.id) for result in results[:2]]
         assert [(each.args, each.kwargs) for each in passed] == [
@@ -235,6 +240,7 @@ class AsJobs(InNewApp, TestCase):
         kit.pipelines.start(night.build())
         kit.run()
         assert [job.ending.limits[0] for job in kit.jobs()] == ["customer.acme"]
+        assert [job.tags for job in kit.jobs()] == [("customer:acme",)]
 
     def test_sheets_and_forms_get_the_parameters_and_options_of_a_task(self):
         catalog = Catalog(self.app)
