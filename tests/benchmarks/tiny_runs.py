@@ -198,6 +198,7 @@ RUNS = (
         "jobs.large_results --size-kb 100 --stored-mb 1 --base-port PORT",
         "100 coord # # # # # # 100 celery #", needs=(*CELERY, "import redis", "redis-server"),
     ),
+    Run("jobs.families --pairs 0 --spawns 0 --chain 5", "chain 5 # # # #"),
     Run("jobs.fan_outs --jobs 1000", "1000 spawn # .* 1000 enqueue_many #"),
     Run("jobs.job_results --jobs 10 --base-port PORT", "results /s 10 # # #"),
     Run("jobs.large_calls --objects 3 --rounds 1", "dataclasses: # ms"),

@@ -12,6 +12,7 @@ import msgspec
 from attrs import evolve, frozen
 
 from coord.client import ops
+from coord.errors import Refused
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
 from coord.workers.actions.approvals import with_schedule_approvals
@@ -23,6 +24,7 @@ from coord.workers.formatting.run_text import runs_text
 from coord.workers.jobs.families.index import ResumeKind
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
+from coord.workers.jobs.job import enqueued_revision
 from coord.workers.jobs.run_info import local_time
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.store import PipelineStore
@@ -30,19 +32,23 @@ from coord.workers.schedules.bulk_actions.occurrence_actions import (
     OccurrenceAction,
     OccurrenceResult,
 )
+from coord.workers.schedules.edits.history import last_schedule, read_history
+from coord.workers.schedules.manual_runs.continuations import describe_repeat
 from coord.workers.schedules.manual_runs.run_arguments import span
-from coord.workers.schedules.manual_runs.single_run import RepairLine
+from coord.workers.schedules.manual_runs.single_run import RepairLine, ResumeLine
 from coord.workers.schedules.message import text_of
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import Backfill, Schedule
 from coord.workers.schedules.scheduler.runs import RunRecord
-from coord.workers.schedules.scheduler.spawned_jobs import find_resumable_run
+from coord.workers.schedules.scheduler.spawned_jobs import find_correction, find_resumable_run
 from coord.workers.schedules.scheduler.unfinished_runs import runs_up_to
 from coord.workers.schedules.store import ScheduleStore
+from coord.workers.timetable.intervals import Fired
 
 QUOTED_MAX = 120  # characters of a message
 RUNS_SHOWN = 10
 PAST_TENSES = {"send": "sent", "skip": "skipped", "move": "moved", "restore": "restored"}
+_ORIGINAL_MESSAGE = "They send their original message, even if you have edited it since."
 _OCCURRENCE_EFFECTS = {
     "send": "These runs are queued now, with the text below, and do not run again at their own "
     "time. You cannot undo this.",
@@ -126,6 +132,16 @@ async def plan_run(store: ScheduleStore, name: str, **options: Any) -> Plan:
     ]
     if rows[0].before == "done":
         effects.append("This run has succeeded. Anything that it sent is sent a second time.")
+    repeated = [run for run in runs if not due or first <= run.due_unix_ms <= last][-1:]
+    if isinstance(purpose, ResumeLine):
+        effects = [effects[1], _ORIGINAL_MESSAGE]
+        remarks += [f"finished jobs do not run again: {run.progress}" for run in repeated]
+    else:  # `plan_run` warns about a run that has not succeeded
+        remarks += [
+            describe_repeat(run, run.progress)
+            for run in repeated
+            if run.progress and run.state == "done"
+        ]
     # If a colleague has requested a run meanwhile, that may be the one that this person wanted.
     requested = [fired.number for fired in await store.firings(name) if fired.firing.is_requested]
     arguments = redacted(schedule.job.args, full=True)
@@ -205,13 +221,60 @@ async def plan_stop_runs(store: ScheduleStore, name: str, shown: int) -> Plan:
 
 async def plan_continue(store: ScheduleStore, name: str, run_id: str, kind: ResumeKind) -> Plan:
     """Plan `store.continue_run`. `prepared` is the ID of the run."""
-    zone = (await store.find(name)).schedule.rule.zone
+    schedule = (await store.find(name)).schedule
     fired, counts = await find_resumable_run(store.job_space, name, run_id, kind)
-    when = describe_time(local_time(fired.firing.due_unix_ms, zone), store.timer.now_unix_ms())
+    now_unix_ms = store.timer.now_unix_ms()
+    when = describe_time(local_time(fired.firing.due_unix_ms, schedule.rule.zone), now_unix_ms)
     plan = describe_continuation(counts, kind, f"the run of {when}")
-    effect = "They send their original message, even if you have edited it since."
+    effects = [*plan.effects, _ORIGINAL_MESSAGE]
+    warnings = [
+        f"The later run of {describe_time(run.due, now_unix_ms)} has reached "
+        f"{run.progress.done:,} of {run.progress.total:,} recipients. Those among these jobs get "
+        "a second message."
+        for run in await store.runs(name)
+        if run.number > fired.number and run.progress
+    ][-RUNS_SHOWN:]
+    original = await _read_original(store, name, fired)
+    if original is not None and not original.starts_the_same(schedule):
+        effects.append(f"The run {describe_sending(original)}.")
+        try:
+            await find_correction(store.job_space, name, fired)
+            warnings.append("To send the current text to them instead, use “Send corrected text”.")
+        except Refused as error:
+            warnings.append(f"The corrected text cannot be sent only to the rest: {error}.")
+    targets = str(fired.job_id), [run.number for run in await store.runs(name, 1)]
     return evolve(
-        plan, effects=[*plan.effects, effect], targets=str(fired.job_id), prepared=str(fired.job_id)
+        plan, effects=effects, warnings=warnings, targets=targets, prepared=str(fired.job_id)
+    )
+
+
+async def _read_original(store: ScheduleStore, name: str, fired: Fired) -> Schedule | None:
+    """Return a schedule as it was when it started a run; None if its history no longer shows it."""
+    revision = enqueued_revision(str(fired.job_id).partition(":")[2].encode())
+    versions = await read_history(store.client, store.places, name)
+    return last_schedule([version for version in versions if version.revision <= revision])
+
+
+async def plan_correction(store: ScheduleStore, name: str, run_id: str) -> Plan:
+    """Plan `store.correct_run`. `prepared` is the ID of the stopped run."""
+    listed = await store.find(name)
+    fired, counts = await find_resumable_run(store.job_space, name, run_id, "stopped")
+    question = f"Send the current text of {describe_schedule(listed.schedule)} to the rest?"
+    try:
+        await find_correction(store.job_space, name, fired)
+    except Refused as error:
+        return Plan(question=question, refusal=f"The rest cannot be selected: {error}.")
+    return Plan(
+        question=question,
+        rows=[Change("Recipients", None, f"at most {counts.stopped + counts.failed:,}")],
+        effects=[
+            f"A new run {describe_sending(listed.schedule)}, only to the recipients of the "
+            "stopped and failed jobs. The stopped run cannot be continued afterwards.",
+            f"Left out, because they have or may have the old text: "
+            f"{counts.done + counts.interrupted:,}.",
+        ],
+        targets=(listed.revision, str(fired.job_id)),
+        prepared=str(fired.job_id),
     )
 
 

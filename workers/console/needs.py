@@ -16,6 +16,7 @@ from coord.workers.console.offers import (
     Offer,
     build_catch_up_offer,
     build_close_offer,
+    build_continue_offer,
     build_queue_offers,
     build_recompute_offer,
     build_retry_offer,
@@ -270,7 +271,12 @@ class _Subjects:
         if need.kind == "others":
             return need
         problems = {seen.problem for seen in need.problems}
-        offers = self._find_offers(Subject(need.kind, need.name), problems)
+        offers = [*self._find_offers(Subject(need.kind, need.name), problems)]
+        offers += [
+            build_continue_offer(need.name, seen.scope, failed=seen.problem == "partial_run")
+            for seen in need.problems
+            if seen.problem in ("stopped_run", "partial_run") and need.kind == "schedule"
+        ]
         return msgspec.structs.replace(need, offers=tuple(offers))
 
     def _find_offers(self, subject: Subject, problems: set[str]) -> Iterator[Offer]:

@@ -53,6 +53,14 @@ def build_catch_up_offer(lost: LostDue) -> Offer:
     )
 
 
+def build_continue_offer(schedule: str, run: str, *, failed: bool) -> Offer:
+    """Return the offer to start the stopped or the failed jobs that a run has spawned."""
+    label = "Retry failed" if failed else "Continue"
+    return Offer(
+        label, f"/api/v1/schedules/{schedule}/continue-run", {"run": run, "failed": failed}
+    )
+
+
 def build_recompute_offer(origin: RunInfo) -> Offer:
     """Return the offer to rerun the outdated runs from one run on, also those downstream."""
     return Offer(

@@ -35,8 +35,8 @@ from coord.workers.timetable.ledger import Fate
 DUE_TIMES_CHECKED = 48  # scheduled times per day that are checked for a missing run
 RUNS_CHECKED = 400  # recent runs that are checked for outdated or incomplete input
 _WORST_FIRST = (
-    "failed", "expired", "cancelled", "gate", "clearing", "running", "waiting", "unknown", "done",
-    "skipped",
+    "failed", "expired", "partly_failed", "stopped", "cancelled", "gate", "clearing", "running",
+    "sending", "waiting", "unknown", "done", "skipped",
 )  # fmt: skip
 
 

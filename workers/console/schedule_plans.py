@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Collection, Sequence
+from functools import partial
 from itertools import islice
 
 import msgspec
@@ -18,7 +19,7 @@ from coord.workers.console.schedule_answers import (
 )
 from coord.workers.formatting.schedule_text import rule_words
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.run_info import local_time
+from coord.workers.jobs.run_info import INCOMPLETE, local_time
 from coord.workers.schedules.bulk_actions.action_plans import Planned
 from coord.workers.schedules.edits.edits import OLD_RUNS
 from coord.workers.schedules.manual_runs.overdue import STEWARD_DELAY_MS
@@ -28,6 +29,7 @@ from coord.workers.schedules.pauses.gaps import paused_until, skipped_due_times
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.scheduler.runs import RunRecord
+from coord.workers.schedules.scheduler.unfinished_runs import read_active_runs
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import dues
 
@@ -80,7 +82,7 @@ class UnchangedSchedule(msgspec.Struct):
 
 
 class UnfinishedRun(ScheduleRun):
-    """A run that waits or runs, with the name and title of its schedule."""
+    """A run that waits, runs or is sending, with the name and title of its schedule."""
 
     name: str
     title: str
@@ -107,10 +109,12 @@ class ChangeDetails(ActionPreview):
 
     `repeats` means that `next_period` makes a difference. `outdated_run` is the run that the
     option `resend` would replace, and `resends` tells whether the plan does so.
+    `outdated_jobs` is the number of spawned jobs that still wait with the old arguments.
     """
 
     outdated_run: ScheduleRun | None = None
     resends: bool = False
+    outdated_jobs: int = 0
 
 
 async def plan_changes(
@@ -144,6 +148,17 @@ async def plan_changes(
     first = next(plan for plan in plans if plan.target)
     if len(plans) == 1:
         effects, notes = await _describe_one(store, first)
+        waiting = sum(run.progress.waiting for run in details.unended if run.progress)
+        if waiting and (first.after is None or first.after.paused):
+            effects = ["No new run starts, but the waiting jobs are sent unless you stop them."]
+        if resend is not None and first.before and first.after:
+            details.outdated_jobs = 0 if first.before.starts_the_same(first.after) else waiting
+        if first.what == "resume" and (last := (await store.runs(first.name, 1))):
+            notes += [
+                f"Resuming does not send the rest of the last run: {run.progress}."
+                for run in last
+                if run.state in INCOMPLETE
+            ]
     else:
         these = "this schedule" if len(targets) == 1 else f"these {len(targets):,} schedules"
         effects, notes = [_EFFECTS_ON_MANY.get(first.what, _EDIT_OF_MANY).format(these)], []
@@ -237,7 +252,7 @@ async def build_preview(
         for text in plan.warnings
     ]
     existing = [plan for plan in changing_plans if plan.before]
-    runs = await with_each(existing, lambda plan: store.unended(plan.name))
+    runs = await with_each(existing, partial(_read_active_runs, store))
     unfinished_runs = [
         (plan, run) for plan, plan_runs in zip(existing, runs, strict=True) for run in plan_runs
     ]
@@ -258,6 +273,11 @@ async def build_preview(
         repeats=any(plan.repeats for plan in changing_plans),
         stops=any(plan.stops_it(now_unix_ms) for plan in changing_plans),
     )
+
+
+async def _read_active_runs(store: ScheduleStore, plan: Planned) -> list[RunRecord]:
+    zone = plan.before.rule.zone if plan.before else "UTC"
+    return await read_active_runs(store.job_space, plan.name, zone)
 
 
 def _title_of(plan: Planned) -> str:

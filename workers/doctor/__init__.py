@@ -29,6 +29,7 @@ Schedules and pipelines:
   missed_corrections  corrections for days that only a removed schedule has processed
   incomplete_runs    the runs that lacked some of their sources
   failing_schedules  schedules whose runs start but never succeed
+  partial_runs       runs whose spawned jobs were stopped or have failed
   vanished_items     processed items that a correction has removed
   approvals          gates and pipelines that wait for a signal or an approval
 

@@ -22,6 +22,7 @@ from coord.workers.doctor.failing_schedules import read_failing_schedules
 from coord.workers.doctor.flow_findings import find_flow_findings
 from coord.workers.doctor.import_failures import ImportFailure, read_import_failures
 from coord.workers.doctor.isolation import Isolation
+from coord.workers.doctor.partial_runs import find_partial_runs
 from coord.workers.doctor.protection_findings import find_protection_findings
 from coord.workers.doctor.relays import RelayReport, read_reports
 from coord.workers.doctor.run_backlogs import (
@@ -65,6 +66,7 @@ REPAIRED_MAX = 10_000
 READS = 5  # number of reads to time, one after another
 
 READING_CHECKS: dict[str, Callable[[JobSpace, Overview], Awaitable[Iterable[Finding]]]] = {
+    "partial_runs": find_partial_runs,
     "settings": find_setting_findings,
     "vanished_items": find_vanished_items,
 }

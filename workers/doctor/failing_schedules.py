@@ -12,7 +12,7 @@ from coord.workers.doctor.backlog import Backlog
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.jobs.run_info import RunOutcome
+from coord.workers.jobs.run_info import INCOMPLETE, RunOutcome
 from coord.workers.schedules.schedule import decode
 from coord.workers.schedules.store import Listed
 from coord.workers.timetable.intervals import read_fired
@@ -78,7 +78,7 @@ async def _read_failure_streak(job_space: JobSpace, listed: Listed) -> Backlog |
     subjects = list[str]()
     for run, kv in zip(runs, kvs, strict=True):
         outcome = decode(kv.value, RunOutcome) if kv else None
-        if outcome and (outcome.state == "done" or outcome._is_rejected):
+        if outcome and (outcome.state in ("done", "sending", *INCOMPLETE) or outcome._is_rejected):
             break
         if outcome and not run.firing.is_for_the_past:  # a cancelled backfill is not an outage
             streak.append(outcome)

@@ -28,7 +28,17 @@ from coord.workers.jobs.store import JobStore
 
 WRITTEN_AT_ONCE = 200
 EVENTS = frozenset(
-    {"dead", "failed", "missed", "expired", "outdated", "missed_correction", "vanished_items"}
+    {
+        "dead",
+        "failed",
+        "missed",
+        "expired",
+        "outdated",
+        "missed_correction",
+        "vanished_items",
+        "partial_run",
+        "stopped_run",
+    }
 )
 """Problems about past events. Their extent distinguishes a new event from an acknowledged one."""
 

@@ -37,7 +37,7 @@ def state_text(state: str, unchanged_at: str, *, is_rejected: bool) -> str:
     """Return the state of a run for a table: "rejected", or with a note if it was unchanged."""
     if is_rejected:
         return "rejected"
-    return f"{state} (unchanged)" if unchanged_at and state == "done" else state
+    return f"{state} (unchanged)" if unchanged_at and state == "done" else state.replace("_", " ")
 
 
 def run_json(pipeline: str, run: Run) -> dict[str, Any]:

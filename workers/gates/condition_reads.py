@@ -464,7 +464,7 @@ class _Reader:
         active_runs = [
             upstream.run
             for upstream in upstream_runs or ()
-            if upstream.state == "running" and upstream.run
+            if upstream.state in ("running", "sending") and upstream.run
         ]
         if active_runs and not leaf.stage and leaf.if_failed == "wait":
             self._blocking[leaf] = self._places.run_outcome(leaf.schedule, active_runs[-1].number)

@@ -595,7 +595,7 @@ def _build_awaited_run(
     outcome = _decode_outcome(kv)
     due = run.firing.due_unix_ms
     revision = kv.mod_revision if kv else 0
-    ended_unix_ms = None if outcome.state == "running" else outcome.ended_unix_ms
+    ended_unix_ms = None if outcome.state in ("running", "sending") else outcome.ended_unix_ms
     versions = outcome._versions
     whole_run = AwaitedRun(
         due,

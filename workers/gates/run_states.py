@@ -22,10 +22,10 @@ from collections.abc import Sequence
 from coord.workers.gates.conditions import LeafState, RunDone
 from coord.workers.gates.run_reads import AwaitedRun
 from coord.workers.gates.upstream_times import DUE_TIMES_MAX
-from coord.workers.jobs.run_info import RunInfo, due_text, local_time
+from coord.workers.jobs.run_info import INCOMPLETE, RunInfo, due_text, local_time
 
 NAMED_MAX = 3  # upstream runs listed in one explanation
-_UNSUCCESSFUL_STATES = ("failed", "cancelled", "expired", "missing")
+_UNSUCCESSFUL_STATES = ("failed", "cancelled", "expired", "missing", *INCOMPLETE)
 
 
 def evaluate_run_done(
@@ -117,4 +117,4 @@ def _describe_upstream_run(leaf: RunDone, waiting_run: RunInfo, run: AwaitedRun)
         return f"its run of {due} needs a correction and a new approval, as it was {run.error}"
     part = "that stage of " if leaf.stage and run.stage_unix_ms else ""
     error = f": {run.error}" if run.error and not run.is_done else ""
-    return f"{part}its run of {due} is {run.state}{error}"
+    return f"{part}its run of {due} is {run.state.replace('_', ' ')}{error}"

@@ -9,6 +9,7 @@ ACTION_WORDS = {
     "conflict": "Found an edit that conflicts with the declaration of",
     "continue": "Continued the spawned jobs of",
     "continue run": "Continued a run of",
+    "correct run": "Sent the corrected message of",
     "delete": "Deleted",
     "drain": "Drained",
     "edit": "Edited",

@@ -8,7 +8,7 @@ import sys
 import weakref
 from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, timedelta
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
@@ -30,7 +30,12 @@ ERROR_CHARS_MAX = 200
 PER_RUN = "run."  # prefix of a unique key with `per_run`
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
-RunStatus = Literal["waiting", "running", "done", "failed", "cancelled", "expired", "unknown"]
+RunStatus = Literal[
+    "waiting", "running", "sending", "done", "stopped", "partly_failed", "failed", "cancelled",
+    "expired", "unknown",
+]  # fmt: skip
+INCOMPLETE = frozenset({"stopped", "partly_failed"})
+"""The final states of a run whose job has succeeded, but not all of the jobs that it spawned."""
 RunPart = Literal["day", "interval"]
 _read_listeners: dict[int, Callable[[RunPart], None]] = {}  # by the `id` of a live RunInfo
 
@@ -97,6 +102,13 @@ class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return f"{self.first_day} to {self.last_day}"
 
 
+class Correction(NamedTuple):
+    """The stopped run that another run corrects; see `operations.corrections`."""
+
+    family: str
+    key_header: str  # with which it has hashed its `per_run` keys
+
+
 class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, weakref=True):
     """The scheduled time and parameters of a schedule or pipeline run, shared by all its jobs.
 
@@ -127,6 +139,7 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, weakre
     _notes_reads: Annotated[bool, Since(9, is_optional=True)] = False
     # The last skipped time within the interval. Only the successes after it are counted.
     _last_skip_unix_ms: Annotated[int, Since(9, is_optional=True)] = 0
+    _corrects: Annotated[Correction | None, Since(9)] = None
 
     @property
     def period(self) -> Period:
@@ -315,9 +328,7 @@ def inherit_run(parent: Job, child: Job) -> Job:
     tags = [tag for tag in parent.tags if tag.startswith(("schedule:", "due:"))]
     unique = child.unique
     if prefix := _per_run_prefix(unique):
-        unique = (
-            prefix + hashlib.sha256((unique + _original_header(parent)).encode()).hexdigest()[:32]
-        )
+        unique = prefix + hashlib.sha256((unique + key_header_of(parent)).encode()).hexdigest()[:32]
     return msgspec.structs.replace(
         child,
         unique=unique,
@@ -331,9 +342,11 @@ def with_added_period(run: RunInfo, period: Period) -> RunInfo:
     return msgspec.structs.replace(run, covered=period, _was_period_added=True)
 
 
-def _original_header(job: Job) -> str:
-    """Return a job's run header as it was before `with_added_period`."""
+def key_header_of(job: Job) -> str:
+    """Return the run header with which a job's `per_run` keys are hashed."""
     run = run_of(job)
+    if run is not None and run._corrects:
+        return run._corrects.key_header
     if run is None or not run._was_period_added:
         return job.headers[RUN]
     return run_headers(msgspec.structs.replace(run, covered=None, _was_period_added=False))[RUN]
@@ -343,6 +356,11 @@ def _per_run_prefix(unique: str) -> str:
     """Return the part before the hash of a `per_run` unique key; "" for any other key."""
     queue, colon, key = unique.rpartition(":")
     return queue + colon + PER_RUN if key.startswith(PER_RUN) else ""
+
+
+def has_per_run_key(job: Job) -> bool:
+    """Tell whether a job has a unique key with `per_run`."""
+    return bool(_per_run_prefix(job.unique))
 
 
 def is_shared_by_runs(job: Job) -> bool:
@@ -374,7 +392,7 @@ def record_outcome(
     operation: TxnOp = (
         ops.delete(key) if outcome is None else ops.put(key, msgspec.json.encode(outcome))
     )
-    if outcome is not None and outcome.state == "done":
+    if outcome is not None and outcome.state in ("done", "sending"):
         # A job that returns when it is asked to stop is done, but its day may be incomplete.
         cut_short = RunOutcome(
             "cancelled", outcome.ended_unix_ms, "it ended after it was asked to stop"

@@ -127,6 +127,7 @@ async def _build_restore_txn(job_space: JobSpace, entry: KeyValue) -> PendingTxn
     steps = (
         ops.delete(entry.key),
         ops.delete(keys.entries(family, "interrupted") + job_id.encode()),
+        ops.delete(keys.entries(family, "background") + job_id.encode()),
         ops.put(keys.entries(family, "cancelled") + job_id.encode()),
     )
     return PendingTxn((_is_unchanged(entry),), steps)

@@ -40,6 +40,7 @@ from coord.workers.schedules.scheduler.unfinished_runs import (
     Wanted,
     end_started,
     find_started,
+    read_active_runs,
     read_unfinished_runs,
     runs_up_to,
     sample_started,
@@ -198,7 +199,8 @@ async def _describe_unfinished_work(
 ) -> list[str]:
     """Return warnings about a schedule's runs, spawned `jobs` and backfill that continue."""
     warnings = []
-    runs = await read_unfinished_runs(context.job_space, name)
+    active_runs = await read_active_runs(context.job_space, name)
+    runs = [run for run in active_runs if not run.has_ended]
     if retries := [run for run in runs if _is_scheduled_retry(run)]:
         subject = "1 run is" if len(retries) == 1 else f"{len(retries)} runs are"
         warnings.append(
@@ -210,7 +212,8 @@ async def _describe_unfinished_work(
         warnings.append(
             f"{subject} not ended, and will continue unless you stop its runs: {_list_ids(others)}"
         )
-    if other_count := len({*jobs} - {run.id for run in runs}):
+    waiting = sum(run.progress.waiting for run in active_runs if run.progress)
+    if other_count := max(waiting, len({*jobs} - {run.id for run in runs})):
         warnings.append(
             f"other jobs of its runs continue unless you stop its runs: at least {other_count}"
         )

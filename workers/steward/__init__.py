@@ -8,6 +8,7 @@ retry_turns    keeps due retries from overtaking newer jobs; a part of `due`
 failing_jobs   the chore that wakes retries when their outage ends
 fan_outs       the chore that enqueues large numbers of spawned jobs
 families       the chore that cleans up and repairs the indexes of families
+sending_runs   the chore that stores the state of runs that have spawned jobs
 family_stops   the chore that cancels the jobs to which a stop applies
 receipts       the chore that keeps the ids of outbox rows valid
 log_retention  the chore that deletes stored logs

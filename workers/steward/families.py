@@ -23,7 +23,6 @@ from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.families.index import (
-    BACKGROUND,
     ENDED_KINDS,
     Added,
     EntryKind,
@@ -233,7 +232,7 @@ def _build_trim_ops(keys: FamilyKeys, family: str) -> tuple[TxnOp, ...]:
 async def _repair(tenure: Tenure, family: str) -> None:
     """Correct the entries of unfinished jobs, up to the first page in which all are right.
 
-    A role for some queues cannot update them, and 0.12.0 does not mark delayed jobs.
+    A role for some queues cannot update them.
     """
     keys = FamilyKeys(tenure.places)
     async for page in Pages(tenure.client, keys.entries(family, "open"), limit=REPAIRED_KEYS):
@@ -253,10 +252,7 @@ def _build_repair_ops(
     keys: FamilyKeys, family: str, entry: KeyValue, status: JobStatus | None
 ) -> tuple[TxnOp, ...]:
     if status is not None and status.state not in ENDED:
-        job = status.job
-        is_delayed = job and job.due_unix_ms and not (job.was_started or job.was_claimed)
-        is_unmarked = status.state is State.LATER and is_run_key(family) and not entry.value
-        return (ops.put(entry.key, BACKGROUND),) if is_delayed and is_unmarked else ()
+        return ()
     encoded_id = job_id_in(entry).encode()
     steps: list[TxnOp] = [
         ops.delete(entry.key),

@@ -28,12 +28,19 @@ from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.admission.quota_usage import measure, read_quotas
 from coord.workers.jobs.calls.new_job import NewJob
-from coord.workers.jobs.families.index import FamilyKeys, FanOut, decode_fan_out, with_new_expiry
+from coord.workers.jobs.families.index import (
+    FamilyKeys,
+    FanOut,
+    build_added_op,
+    decode_fan_out,
+    with_new_expiry,
+)
 from coord.workers.jobs.families.membership import is_run_key
 from coord.workers.jobs.job import rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.operations import fan_outs
+from coord.workers.jobs.operations.corrections import CorrectedKeys
 from coord.workers.jobs.operations.fan_outs import PagedJob
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.quota import Usage, quotas_over
@@ -98,6 +105,7 @@ class _Release:
         self._family = self._keys.family_in(key)
         self._stops = self._keys.stop(self._family or "/")
         self._continuation = self._keys.resume(self._family, "stopped")
+        self._corrected_keys = CorrectedKeys(tenure.job_space)
         self._page: tuple[bytes, list[bytes]] = (b"", [])
         self._window = deque[tuple[str, bytes, int]]()
         """The queue, the common prefix of the items, and the size of the last batches."""
@@ -153,7 +161,12 @@ class _Release:
         if not (count := await self._count_fitting(remaining_jobs)):
             return False
         new_jobs = [_prepare(paged, continued) for paged in remaining_jobs[:count]]
-        new_jobs, stage_ops = self._add_to_stages(self._places, fan_out.group, new_jobs)
+        new_jobs = [each for each in new_jobs if await self._corrected_keys.admits(each.job)]
+        now_unix_ms = self._timer.now_unix_ms()
+        omitted = count - len(new_jobs)
+        new_jobs, extra_ops = self._add_to_stages(self._places, fan_out.group, new_jobs)
+        if omitted:
+            extra_ops.append(build_added_op(self._places, self._family, -omitted, now_unix_ms))
         queues = sorted({new_job.queue for new_job in new_jobs})
         limit_keys = [self._places.queue(queue).limit for queue in queues]
         limits = await read_keys(self._client, limit_keys)
@@ -170,17 +183,16 @@ class _Release:
                 for key, limit in zip(limit_keys, limits, strict=True)
             ),
         ]
-        now_unix_ms = self._timer.now_unix_ms()
         steps = fan_outs.build_release_ops(self._places, new_jobs, limited_queues, now_unix_ms)
         rest = _advance(fan_out, count, len(remaining_jobs), len(batches))
         reply = await self._client.txn(
-            [self._tenure.guard(), *conditions], [*steps, *stage_ops, *self._build_cursor_ops(rest)]
+            [self._tenure.guard(), *conditions], [*steps, *extra_ops, *self._build_cursor_ops(rest)]
         )
         if not reply.succeeded:
             await self._commit()  # raises if the cause is the end of the term
-        elif is_run_key(self._family) and fan_out.is_uniform:
+        elif is_run_key(self._family) and fan_out.is_uniform and new_jobs:
             items = f"{rank(new_jobs[0].priority)}{reply.revision:016x}".encode()
-            self._window.append((queues[0], items, count))
+            self._window.append((queues[0], items, len(new_jobs)))
         return True
 
     def _build_cursor_ops(self, rest: FanOut) -> list[TxnOp]:

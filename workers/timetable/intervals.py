@@ -20,7 +20,7 @@ from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.keys import Places, is_pipeline_id
-from coord.workers.jobs.run_info import Period, local_time
+from coord.workers.jobs.run_info import Correction, Period, local_time
 
 PAGE_RUNS = 256
 # The longest history, which is kept for a schedule that stages wait for.
@@ -85,6 +85,7 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     _outdated_by: str = ""  # the change that it processes
     _rows: Annotated[tuple[Row, ...], Since(9, is_optional=True)] = ()  # since the previous run
     _notes_reads: Annotated[bool, Since(9, is_optional=True)] = False  # see `RunInfo`
+    _corrects: Annotated[Correction | None, Since(9)] = None
 
     def includes(self, due_unix_ms: int) -> bool:
         """Tell whether the run is for a scheduled time, possibly together with others."""

@@ -23,7 +23,7 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.run_info import RunOutcome
+from coord.workers.jobs.run_info import INCOMPLETE, RunOutcome
 from coord.workers.timetable.intervals import Fired, RecordedRun, Row, last_runs
 from coord.workers.timetable.rule_versions import (
     RuleSpan,
@@ -256,7 +256,12 @@ async def read_uncovering(
     for (_, ledger, run), (outcome_kv, interval_kv, day_kv) in zip(late_runs, kvs, strict=True):
         outcome = decode_as(outcome_kv.value, RunOutcome) if outcome_kv else None
         is_known = day_kv or run.firing._notes_reads
-        if outcome and outcome.state == "done" and is_known and not interval_kv:
+        if (
+            outcome
+            and outcome.state in ("done", "sending", *INCOMPLETE)
+            and is_known
+            and not interval_kv
+        ):
             ledger.uncovering.add(run.number)
         else:
             ledger.uncovering.discard(run.number)

@@ -1,7 +1,9 @@
 """Stores a stopped run, for tests that have no worker."""
 
+from msgspec.structs import replace
+
 from coord.client import ops
-from coord.workers import Job
+from coord.workers import Job, JobStore
 from coord.workers.jobs.families.index import FamilyKeys, build_added_op
 from coord.workers.jobs.families.membership import job_family, run_key
 from coord.workers.jobs.fields.lineage import Branch
@@ -9,9 +11,14 @@ from coord.workers.jobs.job import JobId, JobOutcome, encode_job, encode_outcome
 from coord.workers.jobs.states import State
 
 
-async def add_stopped_run(store, name: str) -> None:
+async def add_stopped_run(store, name: str, *, has_keys: bool = False) -> None:
     """Start a run that has spawned three jobs, of which two are done and one is stopped."""
-    await store.run(name)
+    job_id = await store.run(name)
+    job = Job("send")
+    if has_keys:
+        jobs = JobStore(store.job_space)
+        job = Job("send", unique="run.1", headers=(await jobs.find(job_id)).job.headers)
+        await jobs.cancel(job_id)
     record = (await store.runs(name))[-1]
     run = run_key(name, record.number, record.due_unix_ms)
     keys = FamilyKeys(store.places.space)
@@ -20,7 +27,7 @@ async def add_stopped_run(store, name: str) -> None:
         success=[
             build_added_op(store.places.space, run, 3, record.fired_unix_ms),
             ops.put(keys.stop(run), "wrong price"),
-            ops.put(entry, encode_job(Job("send", _spawned_in=run))),
+            ops.put(entry, encode_job(replace(job, _spawned_in=run))),
         ]
     )
 

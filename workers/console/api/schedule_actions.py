@@ -286,6 +286,28 @@ async def continue_run(
     return StartedRun(name, str(run_id), [])
 
 
+class RunCorrection(Body, frozen=True):
+    """The ID of a stopped run; by default, the last that has spawned jobs."""
+
+    run: str = ""
+
+
+async def _plan_correction(request: Request, name: str, body: RunCorrection) -> Plan:
+    return await schedule_runs.plan_correction(console_of(request).schedules, name, body.run)
+
+
+@operation("POST /schedules/{name}/correct-run", plan=_plan_correction)
+async def correct_run(
+    request: Request, name: Name, body: RunCorrection, plan: Plan | None = None
+) -> StartedRun:
+    """Repeat a stopped run with the current settings, only for the recipients that it missed."""
+    console = console_of(request)
+    run_id = await console.schedules.correct_run(
+        name, plan.prepared if plan else body.run, by=console.user
+    )
+    return StartedRun(name, str(run_id), [])
+
+
 async def _plan_stop_runs(request: Request, name: str, revision: int) -> Plan:
     return await schedule_runs.plan_stop_runs(console_of(request).schedules, name, revision)
 

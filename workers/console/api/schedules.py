@@ -86,6 +86,7 @@ from coord.workers.schedules.settings import (
     with_entries,
     with_settings,
 )
+from coord.workers.schedules.stop_runs import stop_or_report_runs
 from coord.workers.schedules.store import Listed, ScheduleStore, Summary
 from coord.workers.timetable.days import due_days, month_of
 from coord.workers.timetable.times import iso
@@ -95,6 +96,9 @@ Name = Annotated[str, msgspec.Meta(description="The name of a schedule.", exampl
 _COPIED = ("job", "args", "params")  # named in the preview of a copy
 NOW_MS = 5_000  # "now" is so far ahead that it has not passed when it is stored
 ONLY_STOPPED = "its run was only asked to stop. If it ends as cancelled, send it again yourself"
+StopsOldRuns = Annotated[
+    bool, msgspec.Meta(description="Also stop the runs that have started before this edit.")
+]
 Resend = Annotated[
     bool,
     msgspec.Meta(description="Replace the only unfinished run if it has the old arguments."),
@@ -171,6 +175,7 @@ class ScheduleEdit(ReasonAndRevision, frozen=True):
     unset: tuple[str, ...] = ()
     next_period: bool | None = None
     resend: Resend = False
+    stop_runs: StopsOldRuns = False
 
 
 class PreviewedEdit(ScheduleEdit, frozen=True):
@@ -188,6 +193,7 @@ class UndoEdit(ReasonAndRevision, frozen=True):
     to: int | None = None
     next_period: bool | None = None
     resend: Resend = False
+    stop_runs: StopsOldRuns = False
 
 
 class NewRun(Body, frozen=True):
@@ -803,7 +809,15 @@ async def _correct(
 ) -> Edited:
     """Like `_edit_once`. With `resend`, also replace the run that has the old arguments."""
     if not body.resend:
-        return await _edit_once(request, name, body, idempotency_key, edit)
+        edited = await _edit_once(request, name, body, idempotency_key, edit)
+        if body.stop_runs:
+            console = console_of(request)
+            context = console.schedules._context
+            warnings = await stop_or_report_runs(
+                context, {name: edited.revision}, console.user, stop=True
+            )
+            edited.warnings.extend(warnings.get(name, ()))
+        return edited
     store = schedules_with_app(request)
     before = await store.get(name)
     old_ids = {run.id for run in await store.unended(name)}

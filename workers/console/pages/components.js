@@ -28,7 +28,13 @@ export const link = (path, ...children) => h("a", { href: path }, ...children);
 
 /** A state as it is shown to users. */
 export const stateLabel = (state) =>
-  ({ held: "running", shut: "closed", silent: "not responding", approval: "waiting for approval" })[state] ?? state;
+  ({
+    held: "running",
+    shut: "closed",
+    silent: "not responding",
+    approval: "waiting for approval",
+    partly_failed: "partly failed",
+  })[state] ?? state;
 
 /** The state of a pipeline's stage as it is shown to users. The API calls a running stage "open". */
 export const stageState = (stage) => (stage.state === "open" ? "running" : stage.state);

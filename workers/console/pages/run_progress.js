@@ -31,6 +31,9 @@ export function progressButtons(schedule, run, refresh) {
   return [
     run.progress.waiting > 0 && stopRunsButton(schedule, refresh),
     ...resumeButtons(run.progress, `${apiPath(schedule)}/continue-run`, { run: run.id }, options),
+    run.progress.stopped > 0 &&
+      schedule.edited_unix_ms > run.fired_unix_ms &&
+      planButton("Send corrected text", `${apiPath(schedule)}/correct-run`, { run: run.id }, options),
   ];
 }
 

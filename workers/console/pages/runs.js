@@ -82,7 +82,7 @@ function runTable(schedule, runs, tools) {
         "",
         (run) => [
           progressButtons(schedule, run, tools.refresh),
-          ["waiting", "running"].includes(run.state) || isAdHoc(run) ? null : again(run),
+          ["waiting", "running", "sending"].includes(run.state) || isAdHoc(run) ? null : again(run),
         ],
         "acts",
       ],

@@ -288,8 +288,8 @@ function underWay(data, refresh) {
 /** The spawned jobs of the last run, while they need attention. */
 function lastProgress(data, refresh) {
   const run = data.activity.runs.at(-1);
-  const { waiting, stopped, failed } = run?.progress ?? {};
-  if (!(waiting || stopped || failed)) return null;
+  const { waiting, stopped, failed, interrupted } = run?.progress ?? {};
+  if (!(waiting || stopped || failed || interrupted)) return null;
   return h(
     "div",
     { class: "card", "data-key": "progress" },

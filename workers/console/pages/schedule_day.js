@@ -30,8 +30,9 @@ const LATE_MS = 60_000;
 const OUTCOMES = {
   "": "all",
   [UNSENT]: "failed, expired or missed",
+  "partly_failed stopped": "partly failed or stopped",
   done: "done",
-  "waiting running": "waiting or running",
+  "waiting running sending": "waiting, running or sending",
   planned: "planned",
   moved: "moved",
   "paused skipped cancelled": "paused, skipped or cancelled",

@@ -54,7 +54,10 @@ export async function loadList(query) {
   await addApprovals(page.schedules.map((schedule) => schedule.last_run));
   for (const name of page.schedules.flatMap((each) => Object.keys(each.details))) argumentColumns.add(`args.${name}`);
   // The end of a run is no change of its schedule.
-  return { ...page, hasSamples: page.schedules.some((each) => ["waiting", "running"].includes(each.last_run?.state)) };
+  return {
+    ...page,
+    hasSamples: page.schedules.some((each) => ["waiting", "running", "sending"].includes(each.last_run?.state)),
+  };
 }
 
 /** The filter by state alone, where the other filters do not apply. */

@@ -109,7 +109,10 @@ export function changeDetails({ details }, { stops = false, mayStopRuns = stops,
         list(left, leftCount, (each) => [h("bdi", null, each.title || each.name), `: ${each.why}`]),
       ],
     details.repeats && choice("next_period", "Do not send an occurrence again if it has already run"),
-    count > 0 && unendedRuns(details, offersStop || details.resends),
+    count > 0 && unendedRuns(details, offersStop || details.resends || details.outdated_jobs > 0),
+    details.outdated_jobs > 0 &&
+      !offersStop &&
+      choice("stop_runs", `Stop the ${plural(details.outdated_jobs, "job")} that still wait with the old text`, false),
     offersStop &&
       choice("stop_runs", "Also stop unfinished runs, including retrying and dead jobs", isStopping, {
         "data-irreversible": unended > 0,
@@ -127,12 +130,17 @@ export function unendedRuns({ unended, unended_count: count }, isStopping = true
   if (!count)
     return (
       isStopping &&
-      h("p", { class: "quiet" }, "All runs have finished, but jobs that they spawned may still be waiting or running.")
+      h(
+        "p",
+        { class: "quiet" },
+        "All runs have finished, but jobs that they spawned with a delay may still be waiting.",
+      )
     );
   const run = (each) => [
     each.name && [h("bdi", null, each.title || each.name), ", "],
     `${formatDue(each)} `,
     badge(runState(each)),
+    each.progress?.waiting > 0 && `, ${plural(each.progress.waiting, "job")} still waiting`,
     each.error && [" ", h("small", { dir: "auto" }, each.error)],
   ];
   const remark = isStopping ? "" : ", and will continue unchanged";

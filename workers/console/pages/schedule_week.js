@@ -1,5 +1,6 @@
 // The seven days above the calendar's list, each with its totals and some of its messages.
 
+import { stateLabel } from "./components.js";
 import { get } from "./api.js";
 import { addDays, formatDay, weekdayOf } from "./dates.js";
 import { h } from "./dom.js";
@@ -49,7 +50,7 @@ export function weekStrip(page, query, draw) {
   const days = daysAround(page);
   countWeek(days, page, query, draw);
   const total = ([outcome, count]) =>
-    h("small", { "data-state": outcome }, h("b", null, formatNumber(count)), " ", h("span", null, outcome));
+    h("small", { "data-state": outcome }, h("b", null, formatNumber(count)), " ", h("span", null, stateLabel(outcome)));
   const sample = ({ at_unix_ms: at, text }) =>
     h("small", { class: "sample", title: text }, formatClock(at, page.zone), " ", h("bdi", null, text));
   const cell = (day) => {

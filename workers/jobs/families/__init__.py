@@ -8,6 +8,8 @@ membership  the names of families, and which family a new job joins (no I/O)
 index       the stored form, and the operations that keep it up to date (no I/O)
 counts      how many members wait, run, or have ended
 stops       stops and resumes the spawned members
+run_state   whether a scheduled run is sending, stopped, partly failed or done
 
-The steward's parts are `steward.families` and `recovery.families`.
+The steward's parts are `families`, `family_stops` and `sending_runs` in `steward`, and
+`recovery.families`.
 """

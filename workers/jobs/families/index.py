@@ -2,19 +2,21 @@
 
 Under ``group/@spawned/``, where FAMILY is a name from `membership`:
 
-    job/FAMILY/open/ID         has not ended                                value: see BACKGROUND
+    job/FAMILY/open/ID         has not ended                                value: see HOLDS_RUN
     job/FAMILY/retrying/ID     has not ended, and has failed before         value: its error
     job/FAMILY/dead/ID         is dead                                      value: its error
     job/FAMILY/failed/ID       has expired, or was cancelled after a start  value: Job
     job/FAMILY/interrupted/ID  marks the "failed" entry of the same revision as the latter
     job/FAMILY/stopped/ID      was cancelled by a stop, between attempts    value: Job
     job/FAMILY/cancelled/ID    was cancelled for another reason
+    job/FAMILY/background/ID   marks a dead, failed or stopped job that its run does not need
     job/FAMILY/pace            where the estimate of the time left begins   value: Pace
     job/FAMILY/continued       the last continuation after a stop           value: Unix ms
     added/FAMILY/SEQ           jobs were started                            value: Added
     stop/FAMILY                no spawned member may start                  value: the reason
     stop/FAMILY/ID             the same, for the descendants of one member
     sweep/FAMILY/SEQ           the steward is to cancel the jobs to which a stop applies
+    review/FAMILY/SEQ          the steward is to update the state of the run; see `run_state`
     resume/FAMILY/KIND         the steward is to enqueue the jobs of a `ResumeKind` again
     fan-out/FAMILY/ID          jobs that job ID has spawned wait in pages   value: FanOut
     call/SCHEDULE/HASH         the latest run in which this call keeps failing   value: its DUE
@@ -44,12 +46,21 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, is_shared_by_runs
 from coord.workers.jobs.states import State
 
-EntryKind = Literal["open", "retrying", "dead", "failed", "interrupted", "stopped", "cancelled"]
+EntryKind = Literal[
+    "open", "retrying", "dead", "failed", "interrupted", "stopped", "cancelled", "background"
+]
 ResumeKind = Literal["stopped", "failed", "interrupted"]
-ENDED_KINDS: tuple[EntryKind, ...] = ("dead", "failed", "interrupted", "stopped", "cancelled")
-BACKGROUND = b"b"  # the entry of a job with `Lineage.is_background`; other entries are empty
+ENDED_KINDS: tuple[EntryKind, ...] = (
+    "dead",
+    "failed",
+    "interrupted",
+    "stopped",
+    "cancelled",
+    "background",
+)
+HOLDS_RUN = b"h"  # the entry of a job that its run waits for; other entries are empty
 type Stops = Mapping[bytes, KeyValue]
-_Folder = Literal["job", "added", "stop", "sweep", "resume", "fan-out", "page"]
+_Folder = Literal["job", "added", "stop", "sweep", "review", "resume", "fan-out", "page"]
 
 
 class Added(msgspec.Struct, frozen=True):
@@ -163,6 +174,10 @@ class FamilyKeys:
         """Return the prefix of the requests to cancel the stopped jobs of a family."""
         return self.folder("sweep") + family.encode() + b"/"
 
+    def reviews(self, run: str) -> bytes:
+        """Return the prefix of the requests to update the state of a run."""
+        return self.folder("review") + run.encode() + b"/"
+
     def resumes(self, family: str) -> bytes:
         """Return the prefix of the requests to enqueue some members again."""
         return self.folder("resume") + family.encode() + b"/"
@@ -210,6 +225,11 @@ def build_sweep_op(places: Places, family: str) -> Put:
     return ops.put(FamilyKeys(places).sweep(family), sequence=True)
 
 
+def build_review_op(places: Places, run: str) -> Put:
+    """Build the operation that asks the steward to update the state of a run."""
+    return ops.put(FamilyKeys(places).reviews(run), sequence=True)
+
+
 def build_open_op(places: Places, job: Job, id_stem: bytes) -> Put:
     """Build the entry of the job that the preceding sequenced put creates."""
     return ops.put(open_key(places, job, id_stem), _open_value(job), same_sequence=True)
@@ -225,7 +245,7 @@ def build_enqueue_ops(places: Places, job: Job, id_stem: bytes) -> list[Put]:
 
 
 def _open_value(job: Job) -> bytes:
-    return BACKGROUND if job._lineage.is_background else b""
+    return HOLDS_RUN if is_run_key(job._spawned_in) and not job._lineage.is_background else b""
 
 
 def job_id_in(entry: KeyValue) -> JobId:
@@ -258,7 +278,14 @@ def build_end_op(places: Places, encoded_id: bytes, job: Job, outcome: JobOutcom
         return ops.delete(open_key(places, job, encoded_id))
     keys = FamilyKeys(places)
     steps = build_withdraw_ops(places, encoded_id, job)
-    for kind, value in _describe_end(job, outcome).items():
+    entries = _describe_end(job, outcome)
+    if (
+        job._lineage.is_background
+        and is_run_key(job._spawned_in)
+        and entries.keys() - {"cancelled"}
+    ):
+        entries["background"] = b""
+    for kind, value in entries.items():
         steps.append(ops.put(keys.entries(job._spawned_in, kind) + encoded_id, value))
     return ops.txn([ops.exists(open_key(places, job, encoded_id))], steps)
 
@@ -304,6 +331,7 @@ def build_reopen_op(places: Places, encoded_id: bytes, job: Job) -> TxnOp:
     ]
     steps.append(ops.put(key, _open_value(job)))
     if is_run_key(family):
+        steps += [build_review_op(places, family)] if _open_value(job) else []
         return ops.txn([ops.missing(keys.added(family), prefix=True)], (), steps)
     return ops.txn([ops.missing(key)], steps)  # the condition lets `role_fallback` omit it
 

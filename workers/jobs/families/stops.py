@@ -22,11 +22,12 @@ from coord.workers.jobs.families.index import (
     FamilyKeys,
     Pace,
     ResumeKind,
+    build_review_op,
     build_sweep_op,
     decode_fan_out,
     job_id_in,
 )
-from coord.workers.jobs.families.membership import CHILDREN
+from coord.workers.jobs.families.membership import CHILDREN, is_run_key
 from coord.workers.jobs.fields.lineage import ANCESTORS_MAX, Branch
 from coord.workers.jobs.job import JobId, decode_job, decode_outcome, enqueued_revision
 from coord.workers.jobs.keys import Places
@@ -161,6 +162,8 @@ async def resume(space: Space, family: str, progress: RunProgress, kind: ResumeK
         ops.put(keys.resume(family, kind)),
         ops.put(keys.pace(family), msgspec.json.encode(pace)),
     ]
+    if is_run_key(family):
+        steps.append(build_review_op(space.places, family))
     if kind == "stopped":
         steps.append(ops.delete(keys.stop(family), prefix=True))
         steps.append(ops.put(keys.continued(family), b"%d" % now_unix_ms))

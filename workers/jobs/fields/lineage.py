@@ -30,8 +30,10 @@ class Branch(NamedTuple):
         family: the name of their family.
         ancestors: as in their `Lineage`. The last is the job itself; there are none for the root.
         spawned: how many jobs the root has spawned, unless an `Added` record counts them.
+        holds_run: whether they keep the run of the root from succeeding now.
     """
 
     family: str
     ancestors: tuple[str, ...] = ()
     spawned: int = 0
+    holds_run: bool = False

@@ -32,6 +32,7 @@ from coord.protocol.requests import (
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.families import index as family_index
 from coord.workers.jobs.families.membership import branch_of
+from coord.workers.jobs.families.run_state import build_run_outcome_ops
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.limit_names import rule_names
@@ -741,7 +742,7 @@ def end_steps(  # noqa: C901 - one test for each index
         if ending.state is not State.DONE:
             operations.append(partition_records.delete_version(places, job_id, job))
     if job.headers:
-        operations += record_job_outcome(places, job_id, job, ending)
+        operations += build_run_outcome_ops(places, job_id, job, ending)
     if job._spawned_in:
         operations.append(family_index.build_end_op(places, encoded_id, job, ending))
     if job.is_durable:

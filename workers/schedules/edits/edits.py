@@ -67,7 +67,7 @@ from coord.workers.schedules.scheduler.pending_intervals import is_waiting
 from coord.workers.schedules.scheduler.plan import after_edit, is_settled_ahead
 from coord.workers.schedules.scheduler.starting import edit_skip_event
 from coord.workers.schedules.scheduler.stored_form import decode_state, encode_state
-from coord.workers.schedules.scheduler.unfinished_runs import read_unfinished_runs
+from coord.workers.schedules.scheduler.unfinished_runs import read_active_runs, read_unfinished_runs
 from coord.workers.timetable.times import next_due
 
 Change = Callable[[Schedule | None], Schedule | None]
@@ -253,8 +253,13 @@ class EditContext:
         warnings += coverage_warnings(old, rescheduled, self.timer.now_unix_ms())
         if old is None:
             return warnings
-        if not old.starts_the_same(new) and await read_unfinished_runs(self.job_space, old.name):
-            warnings.append(OLD_RUNS)
+        if not old.starts_the_same(new) and (
+            runs := await read_active_runs(self.job_space, old.name)
+        ):
+            waiting = sum(run.progress.waiting for run in runs if run.progress)
+            warnings.append(
+                f"{waiting:,} spawned jobs still wait, and {OLD_RUNS}" if waiting else OLD_RUNS
+            )
         elif await self._orphans_unfinished_run(old, new):
             warnings.append(_LEFT_RUN)
         return warnings

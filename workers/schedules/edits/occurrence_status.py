@@ -10,6 +10,7 @@ from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.run_info import INCOMPLETE, RunStatus
 from coord.workers.schedules.edits.history import read_history, read_last_edits
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.identities import EDITS_READ
@@ -33,6 +34,9 @@ _REASONS = {
     "done": "it has already succeeded",
     "unknown": "the history no longer shows whether it succeeded",
     "running": "its run has not finished",
+    "sending": "its run is still sending",
+    "stopped": "its run has partly been sent; continue that run",
+    "partly_failed": "its run has partly been sent; retry its failed jobs",
     "waiting": "it is due, and is waiting for a worker or for the previous run",
 }
 
@@ -41,13 +45,13 @@ _REASONS = {
 class Status:
     """The state of an occurrence, and guards that fail if a retry changes that state."""
 
-    state: Literal["upcoming", "missing", "failed", "waiting", "running", "done", "unknown"]
+    state: Literal["upcoming", "missing"] | RunStatus
     guards: tuple[Compare, ...] = ()
 
     @property
     def may_have_succeeded(self) -> bool:
         """Whether a further run could be a repetition."""
-        return self.state in ("done", "unknown")
+        return self.state in ("done", "unknown", "sending", *INCOMPLETE)
 
     def check_open(self, *, again: bool = False) -> None:
         """Raise Refused unless the occurrence may be run; `again` allows a repetition."""
@@ -104,12 +108,14 @@ async def read_status(job_space: JobSpace, series: Series, due_unix_ms: int) -> 
     key = job_space.places.run_outcome(series.schedule.name, fired_runs[-1].number)
     (outcome,) = await read_keys(job_space.client, [key])
     guards = (ops.modified(key, "==", outcome.mod_revision if outcome else 0),)
-    states = {run.state for run in await read_runs(job_space, series.schedule, fired_runs)}
+    runs = await read_runs(job_space, series.schedule, fired_runs)
+    states = {run.state for run in runs}
     if states & {"waiting", "running"}:
         return Status("running", guards)
     if states <= FAILED:
         return Status("failed", guards)
-    return Status("done" if "done" in states else "unknown", guards)
+    last_state = next(run.state for run in reversed(runs) if run.state not in FAILED)
+    return Status("done" if "done" in states else last_state, guards)
 
 
 def is_in_backfill(snapshot: ScheduleSnapshot, due_unix_ms: int) -> bool:

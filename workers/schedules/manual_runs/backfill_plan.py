@@ -11,7 +11,8 @@ Failures:
 - A failed run does not stop the backfill. When you repair a failed or outdated run, it keeps the
   parameters that it was started with.
 - `--failed` also repairs an unfinished pipeline that has a failed job. That repair starts
-  immediately, regardless of `--max-running`.
+  immediately, regardless of `--max-running`. So do the stopped and failed jobs that a run has
+  spawned.
 - `--failed` and `--missing` are rejected for scheduled times that are older than the history.
 - One backfill can repair about 3,000 failed pipeline runs. If there are more, choose a shorter
   period.
@@ -36,6 +37,7 @@ from coord.errors import Misuse, Refused
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.run_info import INCOMPLETE
 from coord.workers.pipelines.gating.outdated import OutdatedSearch
 from coord.workers.pipelines.retries import prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
@@ -72,7 +74,7 @@ from coord.workers.schedules.scheduler.rerun_decision import (
     Selection,
     decide,
 )
-from coord.workers.schedules.scheduler.runs import read_runs
+from coord.workers.schedules.scheduler.runs import RunRecord, read_runs
 from coord.workers.schedules.scheduler.starting import (
     ScheduleSnapshot,
 )
@@ -157,6 +159,8 @@ async def select_due_times(
     else:
         selected = await _select_intervals(job_space, snapshot, series, times, rerun)
         if not request.again:
+            if rerun.only_repairs:  # see `find_incomplete_runs`
+                selected = [record for record in selected if record.state not in INCOMPLETE]
             selected, warnings = await covered_holes.for_backfill(selected)
         if in_progress := [record for record in selected if record.state in UNDER_WAY]:
             count = (
@@ -253,7 +257,8 @@ async def plan_backfill(
         for due, unfinished in live_repairs.items()
         if unfinished.decision is RerunDecision.REPAIR
     )
-    return sorted({*times, *repaired}), warnings
+    incomplete_runs = await find_incomplete_runs(context, snapshot.schedule, request)
+    return sorted({*times, *repaired, *(run.due_unix_ms for run in incomplete_runs)}), warnings
 
 
 @frozen
@@ -288,12 +293,34 @@ async def find_live_repairs(
     return repairs
 
 
+async def find_incomplete_runs(
+    context: EditContext, schedule: Schedule, request: BackfillRequest
+) -> list[RunRecord]:
+    """Return the stopped and partly failed runs whose spawned jobs a backfill continues."""
+    rerun = request.rerun
+    if schedule.pipeline is not None or not rerun.only_repairs:
+        return []
+    runs = await _read_last_runs(context, schedule, request)
+    return [run for run in runs if decide(rerun, Facts(run.state)) is RerunDecision.RESUME]
+
+
 async def _read_live_runs(
     context: EditContext, schedule: Schedule, request: BackfillRequest
 ) -> dict[int, str]:
     """Return the unfinished pipelines in the period of a request, by scheduled time."""
     if schedule.pipeline is None:
         return {}
+    return {
+        run.due_unix_ms: run.id
+        for run in await _read_last_runs(context, schedule, request)
+        if not run.has_ended and not isinstance(run.id, JobId)
+    }
+
+
+async def _read_last_runs(
+    context: EditContext, schedule: Schedule, request: BackfillRequest
+) -> list[RunRecord]:
+    """Return the last run of each scheduled time in the period of a request."""
     last_run_by_due = last_runs(
         await read_fired(context.client, context.places.space, schedule.name)
     )
@@ -302,11 +329,7 @@ async def _read_live_runs(
         for due, run in last_run_by_due.items()
         if request.after_unix_ms < due <= request.until_unix_ms and request.allows(due)
     ]
-    return {
-        run.due_unix_ms: run.id
-        for run in await read_runs(context.job_space, schedule, runs_in_period)
-        if not run.has_ended and not isinstance(run.id, JobId)
-    }
+    return await read_runs(context.job_space, schedule, runs_in_period)
 
 
 async def _has_failure(job_space: JobSpace, pipeline: str) -> bool:

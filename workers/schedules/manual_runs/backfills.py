@@ -38,10 +38,12 @@ from coord.workers.pipelines.store import PipelineStore, repair, stage_names
 from coord.workers.schedules.edits.edits import EditContext, report_warnings
 from coord.workers.schedules.manual_runs.backfill_plan import (
     BackfillRequest,
+    find_incomplete_runs,
     find_live_repairs,
     follows_rule,
     select_due_times,
 )
+from coord.workers.schedules.manual_runs.continuations import continue_run, find_missing_kinds
 from coord.workers.schedules.manual_runs.lookup import known_schedule, waits_for_itself
 from coord.workers.schedules.manual_runs.run_arguments import validate_params
 from coord.workers.schedules.schedule import (
@@ -90,6 +92,13 @@ async def start_backfill(
     live_repairs = await find_live_repairs(context, schedule, request)
     times = set(await _store_backfill(context, name, request, warn))
     job_space = context.job_space
+    for run in await find_incomplete_runs(context, schedule, request):
+        try:
+            for kind in await find_missing_kinds(job_space, name, run):
+                await continue_run(job_space, name, run.id, kind)
+            times.add(run.due_unix_ms)
+        except Refused as error:
+            warn(str(error))
     pipelines = PipelineStore(job_space)
     for due, unfinished in live_repairs.items():
         if due in times:  # it has ended meanwhile

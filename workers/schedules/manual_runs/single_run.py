@@ -25,10 +25,12 @@ from coord.workers.errors import (
     NothingToRetry,
     PipelineStillRunning,
 )
+from coord.workers.jobs.families.index import FamilyKeys, ResumeKind
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.operations.old_children import OldChild, build_stop_children_txn
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.run_info import INCOMPLETE
 from coord.workers.pipelines.repair import collect_retry_warnings, try_commit_retry
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
@@ -38,6 +40,11 @@ from coord.workers.schedules.edits.occurrence_status import (
     is_in_backfill,
     read_series,
     read_status,
+)
+from coord.workers.schedules.manual_runs.continuations import (
+    continue_run,
+    describe_repeat,
+    find_missing_kinds,
 )
 from coord.workers.schedules.manual_runs.covered_holes import CoveredHoles
 from coord.workers.schedules.manual_runs.lookup import (
@@ -53,6 +60,7 @@ from coord.workers.schedules.manual_runs.run_arguments import (
 )
 from coord.workers.schedules.manual_runs.skipped_intervals import find_skipped_intervals
 from coord.workers.schedules.occurrences.series import Series
+from coord.workers.schedules.queries.listing import read_last_run
 from coord.workers.schedules.schedule import (
     Cause,
     Overlap,
@@ -80,6 +88,8 @@ from coord.workers.schedules.scheduler.rerun_decision import (
     RerunDecision,
     decide,
 )
+from coord.workers.schedules.scheduler.runs import RunRecord, read_runs
+from coord.workers.schedules.scheduler.spawned_jobs import find_correction, find_resumable_run
 from coord.workers.schedules.scheduler.starting import (
     ScheduleSnapshot,
     active_job,
@@ -132,6 +142,7 @@ class _RunDecision:
         old_children: the child jobs of earlier runs that the transaction stops.
         takeover_ops: if the run is for an overdue time, the steward's records to write with it.
         cancels: the waiting job of an earlier run that the transaction cancels, if any.
+        resumes: instead of starting anything, the run to continue and the kinds of its jobs.
     """
 
     known: ScheduleSnapshot
@@ -143,6 +154,7 @@ class _RunDecision:
     old_children: Sequence[OldChild] = ()
     takeover_ops: Sequence[TxnOp] | None = None
     cancels: str = ""
+    resumes: tuple[RunRecord, Sequence[ResumeKind]] | None = None
 
 
 class RepairLine(str):
@@ -151,9 +163,16 @@ class RepairLine(str):
     due = ""
 
 
+class ResumeLine(str):
+    """The line of a plan that continues the spawned jobs of a run."""
+
+
 async def plan_run(context: EditContext, name: str, options: RunOptions) -> list[str]:
     """Return what `run` would do, and then its warnings; see `ScheduleStore.plan_run`."""
-    decision = await _decide_run(context, name, options)
+    decision = await _decide_with_warnings(context, name, options)
+    if decision.resumes is not None:
+        record, kinds = decision.resumes
+        return [ResumeLine(f"the {' and '.join(kinds)} jobs of run {record.id} continue")]
     if decision.interval is not None:
         _check_no_active_run(decision.known, overlap=decision.overlap)
     if (retry := decision.retry) is not None:
@@ -180,7 +199,12 @@ async def run(
     options = RunOptions(**given)
     job_space = context.job_space
     for _ in range(TRIES_MAX):
-        decision = await _decide_run(context, name, options)
+        decision = await _decide_with_warnings(context, name, options)
+        if decision.resumes is not None:
+            record, kinds = decision.resumes
+            for kind in kinds:
+                await continue_run(job_space, name, record.id, kind)
+            return record.id
         if decision.interval is not None:
             run_id = await job_space.leases.retrying(
                 partial(_start, context, decision, decision.interval)
@@ -195,6 +219,34 @@ async def run(
     raise Contended
 
 
+async def correct_run(context: EditContext, name: str, run_id: str) -> StartedId:
+    """Start the correction of a stopped run; see `ScheduleStore.correct_run`."""
+    job_space = context.job_space
+    for _ in range(TRIES_MAX):
+        snapshot = await known_schedule(context, name)
+        old, _ = await find_resumable_run(job_space, name, run_id, "stopped")
+        if snapshot.schedule.pipeline is not None:
+            raise Refused(f"schedule {name} now starts a pipeline; nothing was started")
+        correction = await find_correction(job_space, name, old)
+        interval = replace(_repeat_interval(context, old), _corrects=correction)
+        await job_space.levels.check(interval)
+        is_stopped = ops.exists(FamilyKeys(job_space.places).stop(correction.family))
+        decision = _RunDecision(snapshot, interval, None, overlap=False, guards=[is_stopped])
+        if new_id := await job_space.leases.retrying(partial(_start, context, decision, interval)):
+            return new_id
+    raise Contended
+
+
+def _repeat_interval(context: EditContext, old: Fired) -> Interval:
+    """Return the record of a requested run that takes the place of another."""
+    interval = replace(
+        old.firing, cause=Cause.RUN, fired_unix_ms=0, params=old.firing.params or {}, replaces=""
+    )
+    if old.firing.is_for_now:
+        return replace(interval, due_unix_ms=context.timer.now_unix_ms())
+    return interval
+
+
 async def try_replace(
     context: EditContext, snapshot: ScheduleSnapshot, old: Fired
 ) -> StartedId | None:
@@ -206,18 +258,36 @@ async def try_replace(
     Raises:
         NotWaiting: the job cannot be cancelled in that way.
     """
-    interval = replace(
-        old.firing, cause=Cause.RUN, fired_unix_ms=0, params=old.firing.params or {}, replaces=""
-    )
-    if old.firing.is_for_now:
-        interval = replace(interval, due_unix_ms=context.timer.now_unix_ms())
+    interval = _repeat_interval(context, old)
     if snapshot.active_run == old.job_id:
         snapshot = evolve(snapshot, active_run=None)
     decision = _RunDecision(snapshot, interval, None, overlap=False, cancels=str(old.job_id))
     return await _start(context, decision, interval)
 
 
-async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _RunDecision:
+async def _decide_with_warnings(
+    context: EditContext, name: str, options: RunOptions
+) -> _RunDecision:
+    """Decide a request, and warn if it starts a run although the last one has only partly sent."""
+    decision = await _decide_run(context, name, options)
+    snapshot = decision.known
+    if decision.interval is None or snapshot.state is None or snapshot.schedule.pipeline:
+        return decision
+    last = await read_last_run(context.job_space, snapshot.schedule, snapshot.state)
+    if last and last.progress and last.state in ("sending", *INCOMPLETE):
+        interval = decision.interval
+        if (
+            interval.is_for_now or interval.due_unix_ms == last.due_unix_ms
+        ) and not interval._corrects:
+            return evolve(
+                decision, warnings=[describe_repeat(last, last.progress), *decision.warnings]
+            )
+    return decision
+
+
+async def _decide_run(  # noqa: C901 - one branch for each state of the last run
+    context: EditContext, name: str, options: RunOptions
+) -> _RunDecision:
     """Read a schedule and decide how to carry out a run request. Nothing is written.
 
     A request names its time in one of three ways:
@@ -273,6 +343,8 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
     else:
         start, due = await _find_only_interval(context, series, options.due, now)
         last_record = await _read_interval(context, snapshot, series, start, due)
+        if last_record.state in INCOMPLETE and rerun.only_repairs:
+            return await _decide_resumption(job_space, snapshot, series, due)
         if last_record.is_hole and not options.again:
             guards = await covered_holes.check(last_record)
     if last_record.state in UNFINISHED:
@@ -312,6 +384,17 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
         guards=guards,
         old_children=children,
     )
+
+
+async def _decide_resumption(
+    job_space: JobSpace, snapshot: ScheduleSnapshot, series: Series, due_unix_ms: int
+) -> _RunDecision:
+    """Decide to continue the spawned jobs of the last run for a time."""
+    _, fired = series.ledger.fate_of(due_unix_ms)
+    assert fired is not None
+    (record,) = await read_runs(job_space, snapshot.schedule, [fired])
+    kinds = await find_missing_kinds(job_space, snapshot.schedule.name, record)
+    return _RunDecision(snapshot, None, None, overlap=False, resumes=(record, kinds))
 
 
 def _bind_to_occurrence(options: RunOptions, series: Series) -> RunOptions:

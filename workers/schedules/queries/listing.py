@@ -16,7 +16,7 @@ from coord.recipes.parts.paging import Pages, read_keys, read_page
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.run_info import RunOutcome
+from coord.workers.jobs.run_info import INCOMPLETE, RunOutcome
 from coord.workers.schedules.checks import REMEMBERED
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.message import searched_text
@@ -126,7 +126,7 @@ async def read_missed_since(job_space: JobSpace, name: str, run: RunRecord | Non
 
 
 async def _find_failing(job_space: JobSpace, schedules: Sequence[Schedule]) -> set[str]:
-    """Return the schedules whose last run failed or expired, or that missed a run since."""
+    """Return the schedules whose last run failed, was stopped or expired, or that missed one."""
     client = job_space.client
     places = SchedulePlaces(job_space.places)
     state_kvs, _ = await read_all(client, places.states, prefix=True)
@@ -143,7 +143,7 @@ async def _find_failing(job_space: JobSpace, schedules: Sequence[Schedule]) -> s
         name
         for name, kv in zip(keys, await read_keys(client, [*keys.values()]), strict=True)
         if kv and (outcome := decode(kv.value, RunOutcome))
-        if outcome.state in ("failed", "expired")
+        if outcome.state in ("failed", "expired", *INCOMPLETE)
     }
 
     async def check_miss(schedule: Schedule) -> None:

@@ -35,6 +35,9 @@ PAGE_DEADLINES = 64
 _REASONS = {
     "waiting": "no job of it had begun",
     "running": "it was still running",
+    "sending": "its spawned jobs had not ended",
+    "stopped": "it was stopped",
+    "partly_failed": "some of its spawned jobs had failed",
     "done": "it had ended before any of its jobs started",
     "failed": "it had failed",
     "cancelled": "it was cancelled",

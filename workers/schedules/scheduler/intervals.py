@@ -7,7 +7,7 @@ from typing import Any, Literal
 from attrs import frozen
 
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.run_info import RunStatus, local_time
+from coord.workers.jobs.run_info import INCOMPLETE, RunStatus, local_time
 from coord.workers.schedules.fate_names import FATE_NAMES
 from coord.workers.schedules.schedule import Overlap, StartedId
 from coord.workers.schedules.scheduler.runs import read_runs
@@ -60,7 +60,7 @@ class IntervalRecord:
     @property
     def is_hole(self) -> bool:
         """Whether the run failed or is missing, and no new run starts without a request."""
-        return self.state == "missing" or self.state in FAILED
+        return self.state == "missing" or self.state in FAILED | INCOMPLETE
 
 
 async def read_intervals(

@@ -64,7 +64,7 @@ from coord.workers.timetable.intervals import (
 from coord.workers.timetable.times import iso
 
 _NAMED_MAX = 10  # how many further scheduled times an error lists
-UNDER_WAY = frozenset({"waiting", "running", "owed"})
+UNDER_WAY = frozenset({"waiting", "running", "sending", "owed"})
 
 
 @frozen
@@ -144,6 +144,8 @@ class Repairs:
             params = _failed_params(self._schedule, last, request.params)
             is_job = isinstance(last.id, JobId)
             record = replace(record, params=params or None, replaces=str(last.id) if is_job else "")
+            if own_run is not None and not request.again:  # it must not send to everybody now
+                record = replace(record, _corrects=own_run.firing._corrects)
         decision, steps = await self._decide(last, own_run, record)
         match decision:
             case RerunDecision.UNDER_WAY:
@@ -157,9 +159,15 @@ class Repairs:
                     f"nothing to repair: the run of {_due_text(last)} {outcome} succeeded. To "
                     "repeat all its jobs, pass --again (again=True)"
                 )
+            case RerunDecision.RESUME:
+                raise _would_repeat_error(
+                    last,
+                    "Continue its spawned jobs with `coord schedule continue`",
+                    has_steps=False,
+                )
             case RerunDecision.CONTINUE:
                 return await self._plan_continuation(last, record, has_steps=steps.owner == "own")
-        if request.again and last.state not in UNDER_WAY:
+        if request.again and last.state not in UNDER_WAY - {"sending"}:
             await self.check_old_children(last.due_unix_ms)
         return record
 
@@ -500,7 +508,7 @@ async def prepare_continuation(
 
 def under_way_text(last: IntervalRecord) -> str:
     """Return the error message for a scheduled time whose run is pending or unfinished."""
-    if last.state in ("waiting", "running"):
+    if last.state in ("waiting", "running", "sending"):
         return (
             f"{_due_text(last)} already has run {last.id}, which has not ended; wait or cancel it"
         )

@@ -13,6 +13,8 @@ Without `again`, the last run of the scheduled time decides:
   rejected if the pipeline was deleted, cannot be retried, or has completed jobs with different
   parameters.
 - It is a single job that did not succeed: a new job replaces it.
+- Its job has succeeded, but not all jobs that it has spawned: those continue, unless it is
+  still sending.
 - It has not ended, or the schedule has yet to start it: a pipeline with a failed job, a late
   partition or an older definition continues. Otherwise `run` is rejected, and a backfill skips the
   scheduled time with a warning.
@@ -27,6 +29,7 @@ from typing import Literal
 
 from attrs import field, frozen
 
+from coord.workers.jobs.run_info import INCOMPLETE
 from coord.workers.schedules.scheduler.intervals import FAILED, IntervalState
 
 Selection = Literal["failed", "missing", "outdated", "new input"]
@@ -41,6 +44,7 @@ class RerunDecision(Enum):
 
     START = auto()  #: a new run starts
     CONTINUE = auto()  #: the unsuccessful pipeline continues, and keeps its finished work
+    RESUME = auto()  #: its stopped and failed spawned jobs are enqueued again
     REPAIR = auto()  #: the unfinished pipeline is repaired in place
     NOT_SELECTED = auto()  #: the request is not about it
     REPLACED = auto()  #: it is skipped, because somebody has replaced its run with another
@@ -128,8 +132,10 @@ def decide(request: Rerun, facts: Facts) -> RerunDecision:
         )
     if request.again:
         return RerunDecision.START
-    if facts.state == "owed" or facts.is_queued:
+    if facts.state in ("owed", "sending") or facts.is_queued:
         return RerunDecision.UNDER_WAY
+    if facts.state in INCOMPLETE:
+        return RerunDecision.RESUME
     # New input for a rejected run starts a new run, because its cleanup has already run.
     is_corrected = facts.is_rejected and facts.is_outdated
     can_continue = facts.is_pipeline and facts.state in FAILED and not is_corrected
@@ -150,7 +156,7 @@ def _matches(selection: Selection, facts: Facts) -> bool:
     state = "done" if facts.is_rejected else facts.state  # only new input selects either
     match selection:
         case "failed":
-            return state in FAILED or facts.needs_repair
+            return state in FAILED | INCOMPLETE or facts.needs_repair
         case "missing":
             return state == "missing"
         case "outdated":

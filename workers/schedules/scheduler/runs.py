@@ -22,7 +22,13 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.error_kinds import is_retrying, last_failure
 from coord.workers.jobs.queries.lookup import find, find_all
 from coord.workers.jobs.queries.status import JobStatus
-from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunOutcome, RunStatus, local_time
+from coord.workers.jobs.run_info import (
+    ERROR_CHARS_MAX,
+    INCOMPLETE,
+    RunOutcome,
+    RunStatus,
+    local_time,
+)
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import group_of
 from coord.workers.pipelines.lookup import read_pipeline
@@ -54,12 +60,14 @@ class RunRecord:
         fired_unix_ms: when it was started.
         state: "waiting" until a worker has taken a job of it, "running", "done", "failed",
             "cancelled" or "expired"; "unknown" if an older version has ended it and kept no record.
+            If its job has succeeded but not all jobs that it spawned, it is "sending", "stopped" or
+            "partly_failed".
         ended_unix_ms: 0 if it has not ended.
         error: why it did not succeed, why its job is retrying, or what it skipped, in one line.
         unchanged_at: the stage at which a recomputation found its data unchanged; otherwise "".
         is_rejected: whether it is "cancelled" because a reviewer rejected it; see `error`.
-        progress: of the jobs that it has spawned; None if there are none. They can still wait
-            when the run is "done".
+        progress: of the jobs that it has spawned; None if there are none. Delayed ones can
+            still wait when the run is "done".
     """
 
     number: int
@@ -87,7 +95,7 @@ class RunRecord:
 
     @property
     def has_ended(self) -> bool:
-        """Whether the run is neither waiting nor running."""
+        """Whether the run is neither waiting nor running. Its spawned jobs may still be sending."""
         return self.state not in ("waiting", "running")
 
 
@@ -208,7 +216,7 @@ async def has_reached(job_space: JobSpace, run: RunRecord, kind: DeadlineKind) -
         pipeline = await read_pipeline(job_space, run.id)  # it may have skipped all of its jobs
         if pipeline and any(stage.released for stage in pipeline.stages.values()):
             return await _pipeline_has_begun(job_space, run.id, pipeline)
-    return run.state in ("running", "done", "failed")
+    return run.state in ("running", "sending", "done", "failed", *INCOMPLETE)
 
 
 def _job_has_begun(job_status: JobStatus) -> bool:

@@ -1,19 +1,28 @@
 """Stops and resumes the jobs that a run has spawned; see `jobs.families.index`."""
 
 from collections.abc import Sequence
+from contextlib import aclosing
 
 from attrs import evolve
 
 from coord.client import ops
 from coord.errors import Refused
 from coord.recipes.parts.paging import Pages
+from coord.workers.functions.catalog import read_catalog
+from coord.workers.jobs.calls.options import ARGS
 from coord.workers.jobs.families.counts import RunProgress, count_family, read_progress
 from coord.workers.jobs.families.index import FamilyKeys, ResumeKind
 from coord.workers.jobs.families.membership import run_key
 from coord.workers.jobs.families.stops import count_resumable, resume
+from coord.workers.jobs.job import Job
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.schedules.scheduler.runs import RunRecord
+from coord.workers.jobs.operations.corrections import iter_unsent_jobs
+from coord.workers.jobs.run_info import Correction, has_per_run_key, key_header_of
+from coord.workers.schedules.scheduler.intervals import FAILED
+from coord.workers.schedules.scheduler.runs import RunRecord, read_outcomes
 from coord.workers.timetable.intervals import PAGE_RUNS, Fired, read_fired
+
+SAMPLED_JOBS = 1_000
 
 
 class SpawnedBy(str):
@@ -66,18 +75,61 @@ async def find_resumable_run(
     assert progress is not None
     if not count_resumable(progress, kind):
         raise Refused(f"run {fired.job_id} of {name} has no {kind} jobs: {progress}")
+    if later := await find_repetition(job_space, name, fired, fired_runs):
+        raise Refused(
+            f"run {fired.job_id} of {name} was repeated as {later.job_id}, so its {kind} jobs "
+            "would repeat that work; nothing was done"
+        )
+    return fired, progress
+
+
+async def find_repetition(
+    job_space: JobSpace, name: str, fired: Fired, fired_runs: Sequence[Fired]
+) -> Fired | None:
+    """Return a later one of `fired_runs` that has repeated or corrected a run; None if none has."""
     occurrence = fired.firing.occurrence_unix_ms
     for later in fired_runs:
-        if (
-            occurrence
-            and later.number > fired.number
-            and later.firing.occurrence_unix_ms == occurrence
-        ):
+        if later.number <= fired.number:
+            continue
+        if (correction := later.firing._corrects) is None:
+            if occurrence and later.firing.occurrence_unix_ms == occurrence:
+                return later
+        elif correction.family == _key_of(name, fired):
+            (outcome,) = await read_outcomes(job_space, [(name, later.number, later.job_id)])
+            if outcome.state not in FAILED or await count_family(job_space, _key_of(name, later)):
+                return later
+    return None
+
+
+async def find_correction(job_space: JobSpace, name: str, fired: Fired) -> Correction:
+    """Return how a new run can reach only the recipients that a stopped run has missed.
+
+    Raises:
+        Refused: its jobs do not identify their recipients, or some still wait.
+    """
+    run = _key_of(name, fired)
+    counts = await count_family(job_space, run)
+    catalog = await read_catalog(job_space.client, job_space.places)
+    samples: dict[str, Job] = {}
+    async with aclosing(iter_unsent_jobs(job_space, run)) as jobs:
+        # The rest is only sampled. A job without a key is never replaced, and never sent twice.
+        for _ in range(SAMPLED_JOBS):
+            if (job := await anext(jobs, None)) is None:
+                break
+            samples[job.name] = job
+    if counts is None or counts.waiting or not samples:
+        raise Refused(f"run {fired.job_id} of {name} is not stopped as a whole; stop it first")
+    for job in samples.values():
+        unique = options.unique if (options := catalog.options(job.name)) else None
+        if job._lineage.ancestors:
+            raise Refused(f"its {job.name} jobs were not spawned by the scheduled job itself")
+        if not has_per_run_key(job) or job.unique_until_unix_ms or (unique and unique.key == ARGS):
             raise Refused(
-                f"run {fired.job_id} of {name} was repeated as {later.job_id}, so its {kind} jobs "
-                "would repeat that work; nothing was done"
+                f"its {job.name} jobs do not say who their recipient is, so nobody can tell who "
+                'has the message. They need a key such as Unique(key="{device}", per_run=True), '
+                "without a window"
             )
-    return fired, progress
+    return Correction(run, key_header_of(next(iter(samples.values()))))
 
 
 async def resume_spawned_jobs(

@@ -507,6 +507,7 @@ def _build_run_info(snapshot: ScheduleSnapshot, number: int, interval: Interval)
         number=number,
         cause=interval.cause.value,
         covered=interval.covered,
+        _corrects=interval._corrects,
         _notes_reads=interval.merges_days(rule.zone),
         _last_skip_unix_ms=last_skip(rule, previous_unix_ms, interval.due_unix_ms)
         if may_count_input

@@ -44,6 +44,7 @@ from coord.workers.schedules.scheduler.spawned_jobs import (
     SpawnedBy,
     find_runs_with_waiting_jobs,
     stop_spawned_jobs,
+    with_progress,
 )
 from coord.workers.timetable.intervals import read_fired
 
@@ -101,6 +102,14 @@ async def read_unfinished_runs(
     """Return the runs in the history of a schedule that wait or run, oldest first."""
     fired = await read_fired(job_space.client, job_space.places, name)
     return [run for run in await read_runs_of(job_space, name, zone, fired) if not run.has_ended]
+
+
+async def read_active_runs(job_space: JobSpace, name: str, zone: str = "UTC") -> list[RunRecord]:
+    """Return the unfinished runs, and those that are sending, with their `progress`."""
+    fired = await read_fired(job_space.client, job_space.places, name)
+    runs = await read_runs_of(job_space, name, zone, fired)
+    active_runs = [run for run in runs if not run.has_ended or run.state == "sending"]
+    return await with_progress(job_space, name, active_runs)
 
 
 async def find_started(job_space: JobSpace, wanted: Wanted) -> AsyncIterator[dict[str, list[str]]]:

@@ -14,7 +14,6 @@ from coord.workers.jobs.families.stops import select_kind
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.interfaces import user_of
 from coord.workers.jobs.operations.receipts import Receipts, check_key, created_id
-from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.pipelines.store import stage_names
 from coord.workers.schedules import stop_runs
@@ -22,7 +21,13 @@ from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.edits.history import last_schedule
 from coord.workers.schedules.edits.occurrence_status import read_series
 from coord.workers.schedules.keys import KEPT_RUNS_MIN
-from coord.workers.schedules.manual_runs import days, lookup, run_arguments, single_run
+from coord.workers.schedules.manual_runs import (
+    continuations,
+    days,
+    lookup,
+    run_arguments,
+    single_run,
+)
 from coord.workers.schedules.manual_runs.lookup import known_schedule
 from coord.workers.schedules.manual_runs.run_arguments import Day
 from coord.workers.schedules.manual_runs.single_run import RunOptions
@@ -36,11 +41,8 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
 from coord.workers.schedules.scheduler.outdated import with_outdated
-from coord.workers.schedules.scheduler.requested_runs import request_stop
 from coord.workers.schedules.scheduler.runs import RunRecord, read_runs
 from coord.workers.schedules.scheduler.spawned_jobs import (
-    find_resumable_run,
-    resume_spawned_jobs,
     with_progress,
 )
 from coord.workers.schedules.scheduler.starting import active_job
@@ -79,8 +81,8 @@ class ScheduleRuns(ScheduleReads):
         """Start a run of a schedule now, even if it is paused. Its scheduled times are unchanged.
 
         If the pipeline of `due` has failed or still waits, it continues by the current definition,
-        and keeps its finished work. A scheduled time that has succeeded is repeated, with a
-        warning.
+        and keeps its finished work. The stopped and failed jobs that its run has spawned continue
+        too. A scheduled time that has succeeded is repeated, with a warning.
 
         Without `due` and `params`, a job takes the place of the last occurrence if that failed or
         was missed. The dead job of that occurrence is then only retried with `force`, and
@@ -329,16 +331,32 @@ class ScheduleRuns(ScheduleReads):
             Refused: the run has no such jobs, or its scheduled time was run again since.
         """
         await self.find(name)
-        job_space = self.job_space
         kind = select_kind(failed=failed, interrupted=interrupted)
-        fired, _ = await find_resumable_run(job_space, name, run, kind)
-        with if_permitted():
-            await resume_spawned_jobs(job_space, name, fired, kind)
-            return fired.job_id
-        # The user lacks a permission for that, so ask the steward. With `resume`, this request
-        # resumes the jobs instead of stopping them.
-        await request_stop(job_space, name, fired.number, "", resume=kind)
-        return fired.job_id
+        return await continuations.continue_run(self.job_space, name, run, kind)
+
+    @recorded("schedule", "correct run", is_rare=True)
+    async def correct_run(self, name: str, run: str = "", *, by: str = "") -> StartedId:
+        """Repeat a stopped run with the current settings, only for the recipients that it missed.
+
+        The schedule's job runs again. Of the jobs that it spawns, only those are enqueued that have
+        the `per_run` unique key of a stopped or failed job. The stopped run cannot be continued
+        afterwards.
+
+        Args:
+            name: the name of the schedule.
+            run: the ID of the stopped run; by default, the last run that has spawned jobs.
+            by: who decides it; by default, the user of the cluster.
+
+        Returns:
+            The ID of the new run.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            NotEnded: another run has not ended.
+            Refused: the run is not stopped, was repeated, or its jobs have no such keys. Nothing
+                was started.
+        """
+        return await single_run.correct_run(self._context, name, run)
 
     async def runs(self, name: str, limit: int = KEEP_RUNS) -> tuple[RunRecord, ...]:
         """Return the last `limit` runs of a schedule with their states, in the order of starting.

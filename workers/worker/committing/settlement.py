@@ -402,7 +402,7 @@ def _build_spawn_ops(places: Places, held: HeldJob, decision: End) -> tuple[list
             FamilyKeys(places).pages(held.id, held.token), fan_out.pages
         )
         steps = [keep_pages, *build_start_ops(places, family, fan_out)]
-        return steps, Branch(family, fan_out.ancestors, fan_out.waiting)
+        return steps, Branch(family, fan_out.ancestors, fan_out.waiting, decision.may_hold_run)
     new_jobs = [*map(_decode_spawned, decision.spawned)]
     new_jobs, stage_ops = add_to_later_stages(places, held.job.group, new_jobs)
     # The unique keys that the same transaction takes or frees.
@@ -411,7 +411,9 @@ def _build_spawn_ops(places: Places, held: HeldJob, decision: End) -> tuple[list
     members = [new_job.job for new_job in new_jobs if new_job.job._spawned_in]
     if not members:
         return steps, Branch("")
-    return steps, Branch(members[0]._spawned_in, members[0]._lineage.ancestors, len(members))
+    holds_run = decision.may_hold_run and not all(job._lineage.is_background for job in members)
+    first = members[0]
+    return steps, Branch(first._spawned_in, first._lineage.ancestors, len(members), holds_run)
 
 
 def _build_stop_ops(places: Places, held: HeldJob, branch: Branch) -> list[TxnOp]:

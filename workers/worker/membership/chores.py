@@ -25,6 +25,7 @@ from coord.workers.steward.family_stops import FamilyStopChore
 from coord.workers.steward.fan_outs import FanOutChore
 from coord.workers.steward.log_retention import LogRetentionChore
 from coord.workers.steward.receipts import ReceiptChore
+from coord.workers.steward.sending_runs import SendingRunChore
 from coord.workers.steward.spawns import SpawnChore
 
 
@@ -37,6 +38,7 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
         FanOutChore(timer, add_to_later_stages),
         FamilyChore(timer),
         FamilyStopChore(),
+        SendingRunChore(),
         ResumeChore(),
         EventChore(timer),
         AdmissionChore(timer),

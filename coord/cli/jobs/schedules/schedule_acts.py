@@ -93,10 +93,21 @@ async def stop_runs_(store: ScheduleStore, form: Format, name: str) -> None:
 @click.option("--run", default="", metavar="ID", help="Default: the last run that spawned jobs.")
 @FAILED_JOBS
 @INTERRUPTED_JOBS
+@click.option(
+    "--corrected",
+    is_flag=True,
+    help="Start a run with the current settings instead, only for the recipients that were missed.",
+)
 @write_out()
 @with_schedules
 async def continue_(
-    store: ScheduleStore, form: Format, name: str, run: str, failed: bool, interrupted: bool
+    store: ScheduleStore,
+    form: Format,
+    name: str,
+    run: str,
+    failed: bool,
+    interrupted: bool,
+    corrected: bool,
 ) -> None:
     """Start the remaining jobs of a stopped run.
 
@@ -108,8 +119,14 @@ async def continue_(
         coord schedule continue newsletter
         coord schedule continue newsletter --failed
     """
-    run_id = str(await store.continue_run(name, run, failed=failed, interrupted=interrupted))
-    kind = select_kind(failed=failed, interrupted=interrupted)
+    kind: str = select_kind(failed=failed, interrupted=interrupted)
+    if not corrected:
+        run_id = str(await store.continue_run(name, run, failed=failed, interrupted=interrupted))
+    elif kind == "stopped":
+        run_id = str(await store.correct_run(name, run))
+        kind = "corrected"
+    else:
+        raise click.UsageError(f"--corrected cannot be combined with --{kind}")
     print_result(
         form,
         {"name": name, "run": run_id},

@@ -226,6 +226,18 @@ def stop_only_the_runs_of_a_push_that_were_shown(browser):
     )
 
 
+@scenario("correct_run")
+def correct_a_stopped_push(browser):
+    push = Push(browser)
+    browser.call(lambda: add_stopped_run(push.store, "tea", has_keys=True))
+    yield Case(
+        path=f"{push.path}/correct-run",
+        shows=("only to the recipients", "the old text: 2"),
+        is_done=lambda: len(push.get("/runs")["runs"]) == 2,
+        meanwhile=partial(push.post, "continue-run"),
+    )
+
+
 @scenario("continue_run")
 def continue_a_stopped_push(browser):
     push = Push(browser)

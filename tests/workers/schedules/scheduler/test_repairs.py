@@ -344,6 +344,11 @@ def test_a_day_beyond_the_history_is_refused(kit: Kit, is_durable: bool) -> None
 def test_the_steps_of_a_spawned_function_count(kit: Kit, is_slow: bool) -> None:
     app.schedule("s", "0 1 * * *", hand_on.call(is_slow))
     kit.advance(minutes=70)
+    if is_slow:
+        assert app.schedules.runs("s")[0].state == "sending"
+        with pytest.raises(Refused, match="has not ended"):
+            run_due()
+        kit.advance(hours=1)
     assert (effects, app.schedules.runs("s")[0].state) == (["charge 1"] * 3, "done")
     with pytest.raises(Refused, match="would repeat"):
         run_due()

@@ -1,0 +1,230 @@
+"""A run has succeeded only when its spawned jobs have; it is continued or corrected until then."""
+
+from collections import Counter
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from coord.errors import Refused
+from coord.workers import App, Context, Kit, Limit, NoRetry, PipelineBuilder, RunDone, Unique
+from coord.workers.child import spawned_jobs
+from coord.workers.doctor.problems import ProblemStore
+from coord.workers.jobs.families import membership
+from coord.workers.jobs.job import decode_job, decode_outcome, encode_job, encode_outcome
+from coord.workers.jobs.operations import fan_outs
+from coord.workers.jobs.run_info import RunOutcome, run_of
+
+pytestmark = pytest.mark.quick
+START = "2026-03-01T08:59:59Z"
+DAY = "2026-03-01"
+BY_DEVICE = Unique(key="{to}", per_run=True)
+
+
+@pytest.fixture(autouse=True)
+def small_batches(monkeypatch):
+    monkeypatch.setattr(fan_outs, "BATCH_JOBS", 1)
+    monkeypatch.setattr(spawned_jobs, "INLINE_JOBS_MAX", 6)
+
+
+class Shop:
+    def __init__(self, count=6, **options):
+        self.app = app = App()
+        self.sent = []
+        self.broken = set()
+        self.reports = []
+        app.declare_limit("provider", Limit(rate=1, period="1s"))
+
+        @app.job(limits=["provider"], **options)
+        async def send(to: int, text: str) -> None:
+            if to in self.broken:
+                raise NoRetry("no such phone")
+            self.sent.append((to, text))
+
+        @app.job
+        async def push(ctx: Context, text: str) -> None:
+            ctx.spawn(send.call(to, text) for to in range(count))
+
+        @app.job
+        async def report() -> None:
+            self.reports.append(len(self.sent))
+
+        self.push, self.report = push, report
+
+    def schedule(self, text="old", **settings):
+        self.app.schedule("promo", "0 9 * * *", self.push.call(text), **settings)
+
+    def stop_after_two(self, kit):
+        self.schedule()
+        kit.advance(seconds=2.5)
+        self.app.schedules.stop_runs("promo")
+        kit.run()
+
+    @property
+    def states(self):
+        return [run.state for run in self.app.schedules.runs("promo")]
+
+
+def list_problems(kit):
+    app = kit._app
+    problems = app.wait(ProblemStore(app.wait(app.store())).list())
+    return [each.problem for each in problems if each.problem.endswith("_run")]
+
+
+@pytest.mark.parametrize("count", [6, 12])
+def test_the_state_follows_the_spawned_jobs_and_a_stage_waits_for_it(count):
+    shop = Shop(count)
+    shop.broken = {0}
+    after = PipelineBuilder("after")
+    after.stage(shop.report, gate=RunDone("promo"))()
+    with Kit(shop.app, start=START, check_failures=False) as kit:
+        schedules = shop.app.schedules
+        shop.app.schedule("after", "0 9 * * *", after.build())
+        shop.schedule()
+        kit.advance(seconds=2)
+        assert shop.states == ["sending"]
+        schedules.stop_runs("promo")
+        kit.run()
+        assert (shop.states, list_problems(kit)) == (["stopped"], ["stopped_run"])
+        schedules.continue_run("promo")
+        kit.advance(minutes=1)
+        assert (shop.states, list_problems(kit)) == (["partly_failed"], ["partial_run"])
+        assert schedules.day(DAY, name="promo", totals=True).totals == {"partly_failed": 1}
+        assert (schedules.search(failed=True).count, shop.reports) == (1, [])
+        shop.broken.clear()
+        schedules.continue_run("promo", failed=True)
+        kit.advance(minutes=1)
+        assert (shop.states, shop.reports, list_problems(kit)) == (["done"], [count], [])
+
+
+def test_retrying_a_dead_job_by_itself_completes_the_run():
+    shop = Shop()
+    shop.broken = {0}
+    with Kit(shop.app, start=START, check_failures=False) as kit:
+        shop.schedule()
+        kit.advance(minutes=1)
+        shop.broken.clear()
+        (dead,) = (job for job in kit.jobs() if job.state == "dead")
+        shop.app.jobs.replay(dead.id)
+        kit.advance(minutes=1)
+        assert shop.states == ["done"]
+
+
+def test_delayed_jobs_neither_hold_nor_fail_a_run():
+    shop = Shop(delay="1h")
+    shop.broken = {0}
+    with Kit(shop.app, start=START, check_failures=False) as kit:
+        shop.schedule()
+        kit.advance(seconds=2)
+        assert shop.states == ["done"]
+        kit.advance(hours=2)
+        assert shop.states == ["done"]
+
+
+def test_an_endless_chain_holds_its_run_for_a_limited_time_and_blocks_no_other(monkeypatch):
+    monkeypatch.setattr(membership, "CHAIN_MS", 100_000)
+    app = App()
+    app.declare_limit("slow", Limit(rate=1, period="10s"))
+
+    @app.job(limits=["slow"])
+    async def poll(ctx: Context) -> None:
+        ctx.spawn(poll.call())
+
+    with Kit(app, start=START) as kit:
+        app.schedule("poll", "0,1 9 * * *", poll.call())
+        kit.advance(seconds=90)
+        assert [run.state for run in app.schedules.runs("poll")] == ["sending", "sending"]
+        kit.advance(minutes=4)
+        assert [run.state for run in app.schedules.runs("poll")] == ["done", "done"]
+
+
+@pytest.mark.parametrize(
+    "repair",
+    [
+        lambda schedules: schedules.run("promo", due=DAY),
+        lambda schedules: schedules.start_backfill("promo", DAY, DAY),
+        lambda schedules: schedules.start_backfill("promo", DAY, DAY, failed=True),
+    ],
+)
+def test_a_repair_continues_the_run_without_repeating_its_job(repair):
+    shop = Shop()
+    shop.broken = {0}
+    with Kit(shop.app, start=START, check_failures=False) as kit:
+        shop.stop_after_two(kit)
+        shop.broken.clear()
+        repair(shop.app.schedules)
+        kit.advance(minutes=1)
+        assert (shop.states, sorted(shop.sent)) == (["done"], [(to, "old") for to in range(6)])
+
+
+def test_a_repeat_needs_again_and_warns():
+    shop = Shop()
+    with Kit(shop.app, start=START) as kit:
+        shop.schedule()
+        kit.advance(seconds=2.5)
+        with pytest.raises(Refused, match="has not ended"):
+            shop.app.schedules.run("promo", due=DAY)
+        warnings = []
+        shop.app.schedules.pause("promo", warn=warnings.append)
+        assert warnings == ["other jobs of its runs continue unless you stop its runs: at least 4"]
+        shop.app.schedules.run("promo", due=DAY, again=True, warn=warnings.append)
+        assert warnings[1].startswith("2 of the 6 jobs")
+        kit.advance(minutes=1)
+        assert len(shop.sent) == 12
+
+
+@pytest.mark.parametrize("count", [6, 20])
+def test_the_rest_gets_the_corrected_text_also_after_a_second_stop(count):
+    shop = Shop(count, unique=BY_DEVICE)
+    with Kit(shop.app, start=START) as kit:
+        shop.stop_after_two(kit)
+        schedules = shop.app.schedules
+        old_id = schedules.runs("promo")[0].id
+        shop.schedule("new")
+        schedules.correct_run("promo")
+        kit.advance(seconds=1)
+        schedules.stop_runs("promo")
+        shop.schedule("newest")
+        schedules.correct_run("promo")
+        kit.advance(minutes=1)
+        assert Counter(to for to, _ in shop.sent) == Counter(range(count))
+        assert Counter(text for _, text in shop.sent) == {"old": 2, "new": 1, "newest": count - 3}
+        assert str(schedules.runs("promo")[-1].progress) == f"{count - 3} of {count - 3} done"
+        assert (shop.states, list_problems(kit)) == (["stopped", "stopped", "done"], [])
+        with pytest.raises(Refused, match="was repeated as"):
+            schedules.continue_run("promo", old_id)
+
+
+@pytest.mark.parametrize("unique", [None, Unique(per_run=True), Unique(key="{to}")])
+def test_a_correction_needs_a_key_for_the_recipient(unique):
+    shop = Shop(20, unique=unique)
+    with Kit(shop.app, start=START) as kit:
+        shop.stop_after_two(kit)
+        with pytest.raises(Refused, match=r"do not say who their recipient is|stop it first"):
+            shop.app.schedules.correct_run("promo")
+
+
+def test_a_key_that_has_the_text_fails_the_correction_and_keeps_the_old_run():
+    shop = Shop(unique=Unique(key="{to} {text}", per_run=True))
+    with Kit(shop.app, start=START) as kit:
+        shop.stop_after_two(kit)
+        shop.schedule("new")
+        shop.app.schedules.correct_run("promo")
+        kit.advance(minutes=1)
+        assert (shop.states, len(shop.sent)) == (["stopped", "failed"], 2)
+        shop.app.schedules.continue_run("promo")
+        kit.advance(minutes=1)
+        assert sorted(shop.sent) == [(to, "old") for to in range(6)]
+
+
+def test_the_stored_forms_of_level_9_keep_their_meaning():
+    golden = Path(__file__).parents[3] / "golden" / "families-level-9.jsonl"
+    member, root, correction, *run_outcomes = golden.read_bytes().splitlines()
+    job = decode_job(member)
+    assert (encode_job(job), job._lineage.is_background) == (member, True)
+    assert membership.root_of(job._spawned_in) == "default:500000000000000010000"
+    outcome = decode_outcome(root)
+    assert (encode_outcome(outcome), outcome._branch.spawned) == (root, 3)
+    assert run_of(decode_job(correction))._corrects.family == "promo/0000000000000001-1"
+    states = [msgspec.json.decode(line, type=RunOutcome).state for line in run_outcomes]
+    assert states == ["sending", "stopped", "partly_failed"]
