@@ -1,12 +1,14 @@
 """Finds the job functions whose data fills a disk.
 
 Reading all jobs would take too long. Members know the size of any range of keys, so this picks keys
-at equal distances in bytes, and reads only those.
+at equal distances in bytes, and reads only those. A member whose disk fills is often overloaded, so
+all keys are searched concurrently: the time is that of one search, about 30 round trips.
 """
 
+import asyncio
 import re
 from collections import Counter
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 
 from coord.client import ops
 from coord.doctor.cluster_findings import is_disk_filling
@@ -14,7 +16,6 @@ from coord.doctor.finding import Finding, Subject, note
 from coord.doctor.members import Member, statuses_of
 from coord.protocol.requests import Range, SizeReply, SortOrder
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.recipes.parts.paging import ask
 from coord.workers.jobs.job import JobId, decode_job, decode_outcome
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.lookup import find
@@ -32,6 +33,8 @@ _ADVICE = {
     "logs": "the oldest are deleted automatically; see coord job log-budget",
     "journals": "return less from its steps, or shorten its result_ttl",
 }
+
+type _KeyRange = tuple[bytes, bytes]
 
 
 async def find_disk_usage(job_space: JobSpace, members: Sequence[Member]) -> tuple[Finding, ...]:
@@ -54,36 +57,38 @@ async def find_disk_usage(job_space: JobSpace, members: Sequence[Member]) -> tup
 async def estimate_usage(job_space: JobSpace) -> Counter[tuple[str, str]]:
     """Return the estimated bytes of a space, by job function and kind of data."""
     start = job_space.places.space
-    end = ops.prefix_end(start)
-    share_bytes = await _read_size_bytes(job_space.client, start, end) // SAMPLES
+    space = start, ops.prefix_end(start)
+    size_bytes, first, last = await _read_size_and_edges(job_space.client, space, first_of=space)
+    share_bytes = size_bytes // SAMPLES
     offsets = [number * share_bytes + share_bytes // 2 for number in range(SAMPLES)]
+    counts = await _find_keys_at(job_space.client, first, last, offsets)
+    owners = await asyncio.gather(*(_find_owner(job_space, key) for key in counts))
     usage = Counter[tuple[str, str]]()
-    async for key, count in _find_keys_at(job_space.client, start, end, offsets):
-        if owner := await _find_owner(job_space, key):
+    for owner, count in zip(owners, counts.values(), strict=True):
+        if owner:
             usage[owner] += count * share_bytes
     return usage
 
 
 async def _find_keys_at(
-    client: KeyStore, start: bytes, end: bytes, offsets: list[int]
-) -> AsyncIterator[tuple[bytes, int]]:
-    """Yield the keys at some byte offsets of a range, each with its number of offsets."""
-    ranges = [(start, end, offsets)]
-    while ranges:
-        start, end, offsets = ranges.pop()
-        first = await _read_edge_key(client, start, end, SortOrder.NONE)
-        last = await _read_edge_key(client, start, end, SortOrder.DESCEND)
-        if first is None or last is None:
-            continue  # the keys were deleted meanwhile
-        if first >= last:
-            yield first, len(offsets)
-            continue
-        middle = _key_between(first, last)
-        lower_bytes = await _read_size_bytes(client, first, middle)
-        if lower := [offset for offset in offsets if offset < lower_bytes]:
-            ranges.append((first, middle, lower))
-        if upper := [offset - lower_bytes for offset in offsets if offset >= lower_bytes]:
-            ranges.append((middle, ops.key_after(last), upper))
+    client: KeyStore, first: bytes, last: bytes, offsets: list[int]
+) -> dict[bytes, int]:
+    """Return the keys at some byte offsets from `first`, each with its number of offsets."""
+    if not (offsets and first and first <= last):  # the keys may have been deleted meanwhile
+        return {}
+    if first == last:
+        return {first: len(offsets)}
+    middle = _key_between(first, last)
+    lower_bytes, upper_first, lower_last = await _read_size_and_edges(
+        client, (first, middle), first_of=(middle, ops.key_after(last))
+    )
+    lower = [offset for offset in offsets if offset < lower_bytes]
+    upper = [offset - lower_bytes for offset in offsets if offset >= lower_bytes]
+    lower_counts, upper_counts = await asyncio.gather(
+        _find_keys_at(client, first, lower_last, lower),
+        _find_keys_at(client, upper_first, last, upper),
+    )
+    return lower_counts | upper_counts
 
 
 def _key_between(first: bytes, last: bytes) -> bytes:
@@ -94,22 +99,26 @@ def _key_between(first: bytes, last: bytes) -> bytes:
     return ops.key_after(first)
 
 
-async def _read_edge_key(
-    client: KeyStore, start: bytes, end: bytes, order: SortOrder
-) -> bytes | None:
-    """Return the first key of a range in the given order; None if the range is empty."""
-    reply = await ask(client, Range(start, end, limit=1, sort_order=order, keys_only=True))
-    return reply.kvs[0].key if reply.kvs else None
-
-
-async def _read_size_bytes(client: KeyStore, start: bytes, end: bytes) -> int:
+async def _read_size_and_edges(
+    client: KeyStore, key_range: _KeyRange, *, first_of: _KeyRange
+) -> tuple[int, bytes, bytes]:
+    """Return a range's size, the first key of `first_of`, and the range's last key; b"" if none."""
+    reads = [
+        Range(*key_range, size=True),
+        Range(*first_of, limit=1, keys_only=True),
+        Range(*key_range, limit=1, sort_order=SortOrder.DESCEND, keys_only=True),
+    ]
+    page, *edges = (await client.txn(success=reads)).replies
+    first, last = (kv.key if (kv := only(edge)) else b"" for edge in edges)
     size_bytes = 0
-    while start:
-        (reply,) = (await client.txn(success=[Range(start, end, size=True)])).replies
-        assert isinstance(reply, SizeReply)
-        size_bytes += reply.size_bytes
-        start = reply.next_key
-    return size_bytes
+    while True:
+        assert isinstance(page, SizeReply)
+        size_bytes += page.size_bytes
+        if not page.next_key:
+            return size_bytes, first, last
+        (page,) = (
+            await client.txn(success=[Range(page.next_key, key_range[1], size=True)])
+        ).replies
 
 
 async def _find_owner(job_space: JobSpace, key: bytes) -> tuple[str, str] | None:

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from itertools import chain
 
 from attrs import evolve, field, frozen
 
@@ -219,23 +220,29 @@ async def _read_store_facts(store: JobStore, with_disk_usage: bool) -> Facts:
     read = isolation.read
     overview = await read("overview", read_overview(store), None)
     if overview is None:
-        facts = await _read_independent_facts(store, store.job_space.timer.now_unix_ms())
+        reading_facts = _read_independent_facts(store, store.job_space.timer.now_unix_ms())
         suspended_queues = None
     else:
-        facts = await quick_facts(store, overview, all_runs=True)
+        reading_facts = quick_facts(store, overview, all_runs=True)
         suspended_queues = [queue.name for queue in overview.queues if queue.suspended]
-    finding_protections = find_protection_findings(
-        store, facts.builds, has_outbox=bool(facts.relays)
-    )
-    counts, flows, protections = await asyncio.gather(
+
+    async def read_with_protections() -> Facts:
+        facts = await reading_facts
+        finding = find_protection_findings(store, facts.builds, has_outbox=bool(facts.relays))
+        return evolve(facts, protections=await read("protections", finding, ()))
+
+    async def read_disk_usage() -> tuple[Finding, ...]:
+        if not (with_disk_usage and overview):
+            return ()
+        return await read("disk_usage", find_disk_usage(store.job_space, overview.members), ())
+
+    facts, counts, flows, usage = await asyncio.gather(
+        read_with_protections(),
         read("key_counts", _count_keys(store), {}),
         read("durable_functions", find_flow_findings(store, suspended_queues), ()),
-        read("protections", finding_protections, ()),
+        read_disk_usage(),
     )
-    if with_disk_usage and overview:
-        usage = await read("disk_usage", find_disk_usage(store.job_space, overview.members), ())
-        facts = evolve(facts, disk_usage=usage)
-    facts = evolve(facts, read_ms=read_ms, counts=counts, flows=flows, protections=protections)
+    facts = evolve(facts, read_ms=read_ms, counts=counts, flows=flows, disk_usage=usage)
     return with_failures(facts, isolation)
 
 
@@ -266,19 +273,22 @@ async def quick_facts(
     job_space = store.job_space
     isolation = Isolation(job_space)
     read = isolation.read
-    facts = await _read_independent_facts(store, overview.unix_ms)
-    found = list(facts.found)
-    for name, check in READING_CHECKS.items():
-        found += await read(name, check(job_space, overview), ())
-    runs = await read_run_health(job_space, overview.schedules, all_runs=all_runs)
+    facts, runs, queues, found = await asyncio.gather(
+        _read_independent_facts(store, overview.unix_ms),
+        read_run_health(job_space, overview.schedules, all_runs=all_runs),
+        _read_queue_facts(store, overview, isolation),
+        asyncio.gather(
+            *(read(name, check(job_space, overview), ()) for name, check in READING_CHECKS.items())
+        ),
+    )
     facts = evolve(
         facts,
         members=overview.members,
         overview=overview,
         cluster=ClusterFacts(listed=overview.listed),
-        queues=await _read_queue_facts(store, overview, isolation),
+        queues=queues,
         runs=runs,
-        found=(*found, *runs.failed_checks),
+        found=(*facts.found, *chain.from_iterable(found), *runs.failed_checks),
     )
     facts = await _add_backlogs(job_space, overview, facts, periods, isolation)
     return with_failures(facts, isolation)
@@ -291,24 +301,36 @@ async def _read_independent_facts(store: JobStore, now_unix_ms: int) -> Facts:
     places = store.places
     isolation = Isolation(job_space)
     read = isolation.read
-    quotas = QuotaStore(job_space)
-    format_level = FormatLevel(client, places)
+    limits, due, quotas, relays, import_failures, holds = await asyncio.gather(
+        read("limits", count_limits(client, places, now_unix_ms), []),
+        read("timers", _read_earliest_timer(store), None),
+        read("quotas", QuotaStore(job_space).list(), ()),
+        read("relays", read_reports(store), ()),
+        read("imports", read_import_failures(job_space), ()),
+        read("holds", read_holds(client, places), ()),
+    )
+    abandoned, acknowledgements, builds, successes, expiries, limiting = await asyncio.gather(
+        read("bulk_actions", read_abandoned(client, SchedulePlaces(places)), ()),
+        read("acknowledgements", read_acknowledgements(job_space), {}),
+        read("builds", read_builds(store), Builds()),
+        read("successes", read_last_successes(job_space), {}),
+        read("expired_jobs", _read_expiries(job_space), {}),
+        read("format_level", FormatLevel(client, places).read_limiting_workers(), ()),
+    )
     facts = Facts(
         unix_ms=now_unix_ms,
-        limits=tuple(await read("limits", count_limits(client, places, now_unix_ms), [])),
-        due_unix_ms=await read("timers", _read_earliest_timer(store), None),
-        quotas=tuple(await read("quotas", quotas.list(), ())),
-        relays=await read("relays", read_reports(store), ()),
-        import_failures=await read("imports", read_import_failures(job_space), ()),
-        holds=await read("holds", read_holds(client, places), ()),
-        abandoned=tuple(
-            await read("bulk_actions", read_abandoned(client, SchedulePlaces(places)), ())
-        ),
-        acknowledgements=await read("acknowledgements", read_acknowledgements(job_space), {}),
-        builds=await read("builds", read_builds(store), Builds()),
-        successes=await read("successes", read_last_successes(job_space), {}),
-        expiries=await read("expired_jobs", _read_expiries(job_space), {}),
-        limiting_workers=await read("format_level", format_level.read_limiting_workers(), ()),
+        limits=tuple(limits),
+        due_unix_ms=due,
+        quotas=tuple(quotas),
+        relays=relays,
+        import_failures=import_failures,
+        holds=holds,
+        abandoned=tuple(abandoned),
+        acknowledgements=acknowledgements,
+        builds=builds,
+        successes=successes,
+        expiries=expiries,
+        limiting_workers=limiting,
     )
     return with_failures(facts, isolation)
 
@@ -334,18 +356,21 @@ async def _add_backlogs(
         limits=facts.limits,
         successes=successes,
     )
+    # Not concurrently with the started jobs, because both load counts into `successes`.
     backlogs = await read("waiting_jobs", reading_waiting, [])
-    backlogs += await read(
-        "started_jobs", read_started_backlogs(job_space, overview, successes), []
+    started, *others = await asyncio.gather(
+        read("started_jobs", read_started_backlogs(job_space, overview, successes), []),
+        read("late_runs", read_schedule_backlogs(job_space, schedules, now), []),
+        read("failing_schedules", read_failing_schedules(job_space, schedules), []),
+        read("steward", read_steward_backlogs(job_space, facts.due_unix_ms), []),
+        read("celery", read_celery_backlogs(job_space.client), []),
     )
+    backlogs += started
     stalled_subjects = {backlog.about for backlog in backlogs if backlog.is_stalled(now)}
     stage_backlogs = await read(
         "stages", read_stage_backlogs(job_space, runs, stalled_subjects, now), []
     )
-    backlogs += await read("late_runs", read_schedule_backlogs(job_space, schedules, now), [])
-    backlogs += await read("failing_schedules", read_failing_schedules(job_space, schedules), [])
-    backlogs += await read("steward", read_steward_backlogs(job_space, facts.due_unix_ms), [])
-    backlogs += await read("celery", read_celery_backlogs(job_space.client), [])
+    backlogs += chain.from_iterable(others)
     idle_pipelines = {backlog.about for backlog in stage_backlogs}
     stalled = tuple(
         id_and_run for id_and_run in runs.living if f"pipeline {id_and_run[0]}" in idle_pipelines

@@ -1,5 +1,6 @@
 """The doctor warns early about a filling disk, and names the functions that use it."""
 
+import asyncio
 from unittest import mock
 
 import msgspec
@@ -8,10 +9,11 @@ import pytest
 from coord.doctor.cluster_facts import ClusterFacts
 from coord.doctor.cluster_findings import cluster_findings
 from coord.doctor.members import Member
-from coord.testing.local import in_loop
+from coord.testing.local import in_loop, settle
 from coord.workers.alerts.check import run_check
 from coord.workers.doctor.disk_usage import estimate_usage, find_disk_usage
 from coord.workers.doctor.facts import find_facts
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job, JobOutcome, encode_outcome
 from coord.workers.jobs.states import State
 from simulation.jobs.harness.samples import status
@@ -72,3 +74,30 @@ async def test_alerts_skip_the_slow_search(store):
         search.assert_not_called()
         await find_facts(store)
         search.assert_called_once()
+
+
+@in_loop
+async def test_the_doctor_needs_few_round_trips_while_a_disk_fills(store, monkeypatch):
+    for name in "abc":
+        await store.enqueue_many([NewJob(name, Job(name, {"text": "x" * 2000}))] * 1000)
+    requests: list[asyncio.Event] = []
+
+    def delayed(send):
+        async def send_later(*args, **options):
+            requests.append(answered := asyncio.Event())
+            await answered.wait()
+            return await send(*args, **options)
+
+        return send_later
+
+    for method in ("get", "txn"):
+        monkeypatch.setattr(store.client, method, delayed(getattr(store.client, method)))
+    monkeypatch.setattr("coord.workers.doctor.disk_usage.statuses_of", lambda _: {"": None})
+    monkeypatch.setattr("coord.workers.doctor.disk_usage.is_disk_filling", lambda _: True)
+    finding = asyncio.ensure_future(find_facts(store))
+    for _ in range(50):  # round trips; one read at a time needs more than a thousand
+        await settle(100)
+        while requests:
+            requests.pop().set()
+    assert finding.done()
+    assert len(finding.result().disk_usage) == 3
