@@ -8,6 +8,7 @@ import warnings
 from collections.abc import (
     AsyncGenerator,
     Callable,
+    Coroutine,
     Iterable,
     Iterator,
     Sequence,
@@ -15,6 +16,7 @@ from collections.abc import (
 from contextlib import (
     aclosing,
 )
+from itertools import batched
 from typing import (
     Any,
     cast,
@@ -34,8 +36,8 @@ from coord.workers.functions.call import (
     Call,
     Sending,
     apply_enqueue_hooks,
-    checked_call,
     new_jobs,
+    spool_calls,
 )
 from coord.workers.functions.context import DurableContext, body_here, job_here, refuse_in_body
 from coord.workers.functions.handle import (
@@ -55,6 +57,7 @@ from coord.workers.jobs.job import JobId
 lazy from coord.workers.app import operations
 lazy from coord.workers.flows.foreseen_waits import signal_names
 lazy from coord.workers.flows.plaintext import find_if_allowed
+lazy from coord.workers.jobs.calls.spool import PAGE_ITEMS, make_job_spool
 lazy from coord.workers.jobs.operations.ids import resolved
 lazy from coord.workers.jobs.operations.older_keys import with_held_legacy_keys
 lazy from coord.workers.jobs.store import JobStore
@@ -91,6 +94,15 @@ def _with_scheduled_caller(jobs: list[NewJob]) -> list[NewJob]:
         else new
         for new in jobs
     ]
+
+
+def _may_keep_outcome(call: Call[Any]) -> bool:
+    """Return False if the job of a call's handle is known not to store its outcome."""
+    # With the policy "keep", it may be the handle of an earlier job with other options.
+    unique = call.options.unique
+    return call.options.result_ttl_ms != 0 or (
+        unique is not None and unique.policy is WhenTaken.KEEP
+    )
 
 
 async def _with_held_legacy_key(store: JobStore, new_job: NewJob) -> NewJob:
@@ -172,18 +184,32 @@ class Producer(AppBase):
             return self._children(
                 await body._enqueue_recorded_async(self._new_jobs(hooked_calls)), hooked_calls
             )
-        calls = list(map(checked_call, calls))
+        calls = spool_calls(calls)
         later = await self._enqueue_with_transaction_async(calls)
         return later or await self._enqueue_many_now(calls)
 
     async def _enqueue_many_now(self, calls: Sequence[Call[Any]]) -> list[AsyncJobHandle[Any]]:
         """Enqueue calls, whether or not a database transaction is open."""
+        hooks = self.hooks
         sending = Sending(calls, is_batch=True)
-        with sending.within(self.hooks) as sent_calls:
+        jobs = make_job_spool()
+        return_types: list[Any] = []
+        are_kept: list[bool] = []
+        with sending._around(hooks):
             store = await self.store()
-            sending.ids = await store.enqueue_many(await self._new_jobs_async(sent_calls))
+            now_unix_ms = self.timer.now_unix_ms()
+            sent_calls = (apply_enqueue_hooks(call, hooks) for call in calls) if hooks else calls
+            for page in batched(sent_calls, PAGE_ITEMS, strict=False):
+                jobs.extend(await self._new_jobs_async(page, now_unix_ms))
+                return_types += [call.returns for call in page]
+                are_kept += map(_may_keep_outcome, page)
+            sending.ids = await store.enqueue_many(jobs)
+        codecs = self.codecs
         return [
-            self._make_handle(store, *pair) for pair in zip(sending.ids, sent_calls, strict=True)
+            self._add_signal_check(
+                AsyncJobHandle(store, job_id, returns, is_kept=is_kept, codecs=codecs)
+            )
+            for job_id, returns, is_kept in zip(sending.ids, return_types, are_kept, strict=True)
         ]
 
     def enqueue_many(self, calls: Iterable[Call[Any]]) -> list[JobHandle[Any]]:
@@ -204,9 +230,10 @@ class Producer(AppBase):
             )
             return [self._make_blocking_handle(handle) for handle in children]
         self._warn_in_a_loop("enqueue_many")
-        calls = list(map(checked_call, calls))
+        calls = spool_calls(calls)
         handles = self._enqueue_with_transaction(calls) or self.wait(self._enqueue_many_now(calls))
-        return [self._make_blocking_handle(handle) for handle in handles]
+        wait = self.wait  # one bound method for all handles
+        return [JobHandle(wait, handle) for handle in handles]
 
     async def signal_or_start_async[R](
         self,
@@ -506,19 +533,22 @@ class Producer(AppBase):
         """
         return self.wait(self.workers_async())
 
-    def _new_jobs(self, calls: Iterable[Call[Any]]) -> list[NewJob]:
-        """Convert calls to jobs with encoded arguments and the current time. No hooks run."""
-        now_unix_ms = self.timer.now_unix_ms()
+    def _new_jobs(self, calls: Iterable[Call[Any]], now_unix_ms: int = 0) -> list[NewJob]:
+        """Convert calls to jobs with encoded arguments; the time 0 means now. No hooks run."""
+        now_unix_ms = now_unix_ms or self.timer.now_unix_ms()
         codecs = self.codecs
         if codecs is not None:  # also for calls that were built by hand
             calls = (call if call.codecs else evolve(call, codecs=codecs) for call in calls)
         return _with_scheduled_caller(new_jobs(calls, now_unix_ms))
 
-    async def _new_jobs_async(self, calls: Sequence[Call[Any]]) -> list[NewJob]:
+    async def _new_jobs_async(
+        self, calls: Sequence[Call[Any]], now_unix_ms: int = 0
+    ) -> list[NewJob]:
         """Like `new_jobs`, without letting codecs block the event loop."""
+        convert = functools.partial(self._new_jobs, calls, now_unix_ms)
         if self._is_borrowed:
-            return self._new_jobs(calls)  # the test kit waits for no thread
-        return await run_without_blocking(self.codecs, functools.partial(self._new_jobs, calls))
+            return convert()  # the test kit waits for no thread
+        return await run_without_blocking(self.codecs, convert)
 
     async def _enqueue[R](self, call: Call[R]) -> AsyncJobHandle[R]:
         """Encode and enqueue one call, without running hooks."""
@@ -586,10 +616,7 @@ class Producer(AppBase):
     def _make_handle[R](
         self, store: JobStore | Reach, job_id: JobId, call: Call[R]
     ) -> AsyncJobHandle[R]:
-        # With the policy "keep", it may be the handle of an earlier job with other options.
-        unique = call.options.unique
-        has_call_options = unique is None or unique.policy is not WhenTaken.KEEP
-        is_kept = call.options.result_ttl_ms != 0 or not has_call_options
+        is_kept = _may_keep_outcome(call)
         return self._add_signal_check(
             AsyncJobHandle(store, job_id, call.returns, is_kept=is_kept, codecs=self.codecs)
         )
@@ -597,8 +624,13 @@ class Producer(AppBase):
     def _add_signal_check[R](self, handle: AsyncJobHandle[R]) -> AsyncJobHandle[R]:
         """Let a handle check the names of its signals, and send them with the transaction."""
         handle._deferral = self
-        handle._find_signal_warning = self._find_signal_warning
+        handle._find_signal_warning = self._signal_check
         return handle
+
+    @functools.cached_property
+    def _signal_check(self) -> Callable[[JobId, str], Coroutine[Any, Any, str]]:
+        """`_find_signal_warning`, bound once for all handles."""
+        return self._find_signal_warning
 
     async def _find_signal_warning(self, job_id: JobId | str, name: str) -> str:
         """Return a warning if this job will never wait for the signal `name`, or else ""."""

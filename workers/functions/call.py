@@ -4,6 +4,7 @@ import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from itertools import groupby
+from operator import attrgetter
 from typing import Any, Generic, Protocol, TypeVar
 
 import attrs
@@ -32,6 +33,7 @@ from coord.workers.jobs.fields.type_notes import (
 )
 from coord.workers.jobs.job import Job, JobId, encode_job
 from coord.workers.jobs.run_info import PER_RUN
+lazy from coord.workers.jobs.calls.spool import Spool
 
 HASH_CHARS = 32
 _NOTED_JOB_BYTES_MAX = VALUE_BYTES_MAX - 1024  # the rest is for the fields that are added later
@@ -331,6 +333,24 @@ def checked_call(call: object) -> Call[Any]:
     return call
 
 
+def spool_calls(calls: Iterable[object]) -> Sequence[Call[Any]]:
+    """Read all calls. Return a list, unless they come from an iterator and need much memory.
+
+    Raises:
+        Misuse: a value is not a `Call`.
+    """
+    if isinstance(calls, Sequence):
+        return list(map(checked_call, calls))
+    name, args, *others = (field.name for field in attrs.fields(Call))
+    spool = Spool[Call[Any], tuple[Any, ...]](
+        attrgetter(args),
+        attrgetter(name, *others),
+        lambda fields, arguments: Call(fields[0], arguments, *fields[1:]),
+    )
+    spool.extend(map(checked_call, calls))
+    return spool if spool.is_over_budget else list(spool)
+
+
 def refuse_non_calls(calls: Iterable[object]) -> None:
     """Raise Misuse unless each value is a `Call`."""
     for call in calls:
@@ -379,10 +399,16 @@ class Sending:
     def within(self, hooks: Sequence[EnqueueHook]) -> Iterator[Sequence[Call[Any]]]:
         """Enter each hook's `around_enqueue`, and yield the calls returned by `before_enqueue`."""
         refuse_non_calls(self.calls)
+        with self._around(hooks):
+            yield [apply_enqueue_hooks(call, hooks) for call in self.calls] if hooks else self.calls
+
+    @contextmanager
+    def _around(self, hooks: Sequence[EnqueueHook]) -> Iterator[None]:
+        """Enter each hook's `around_enqueue`."""
         with ExitStack() as stack:
             for hook in hooks:
                 stack.enter_context(hook.around_enqueue(self))
-            yield [apply_enqueue_hooks(call, hooks) for call in self.calls] if hooks else self.calls
+            yield
 
 
 def _add_type_notes(job: Job, notes: Mapping[str, str], codecs: Codecs | None) -> Job:

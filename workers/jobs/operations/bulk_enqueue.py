@@ -4,6 +4,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import cast
 
 import msgspec
@@ -30,6 +31,7 @@ from coord.workers.jobs.admission.quota_guard import RoomWait
 from coord.workers.jobs.calls.isolation import explain_denial
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
+from coord.workers.jobs.calls.spool import Spool
 from coord.workers.jobs.errors import DuplicateJob, QuotaExceeded
 from coord.workers.jobs.job import JobId, encode_job
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
@@ -174,12 +176,11 @@ def _place_like(model: _PreparedJob, index: int, new_job: NewJob) -> _PreparedJo
 
 async def enqueue_many(job_space: JobSpace, news: Iterable[NewJob]) -> list[JobId]:
     """Enqueue many jobs in order; see `JobStore.enqueue_many`."""
-    batch = _Batch(job_space, await with_held_legacy_keys(job_space, news))
-    count = len(batch.pending)
+    new_jobs = news if isinstance(news, Sequence) else list(news)
+    batch = _Batch(job_space, new_jobs)
+    count = len(new_jobs)
     conflicts = 0
-    tries_max = (
-        _TRIES_WITH_RECEIPTS if any(new_job.receipts for _, new_job in batch.pending) else TRIES_MAX
-    )
+    tries_max = _TRIES_WITH_RECEIPTS if batch.has_receipts else TRIES_MAX
     try:
         while len(batch.ids) < count:
             conflicts = 0 if await batch.send_some() else conflicts + 1
@@ -204,8 +205,13 @@ class _Batch:
         self._models: dict[tuple[str, ...], _PreparedJob] = {}
         """The last job that was checked with these limits."""
         self._room_wait = RoomWait(job_space.timer)
-        self.pending = deque(enumerate(new_jobs))
-        self.marks = CallMarks(job_space, (new_job.queue for new_job in new_jobs))
+        self._unread = iter(new_jobs)  # which may be in a file
+        self._read_count = 0
+        self.pending: deque[tuple[int, NewJob]] = deque()
+        templates = new_jobs.templates() if isinstance(new_jobs, Spool) else new_jobs
+        kinds = dict.fromkeys((new_job.queue, bool(new_job.receipts)) for new_job in templates)
+        self.has_receipts = any(has_receipts for _, has_receipts in kinds)
+        self.marks = CallMarks(job_space, (queue for queue, _ in kinds))
         self.ids: dict[int, JobId] = {}
 
     async def send_some(self) -> bool:
@@ -213,6 +219,7 @@ class _Batch:
 
         The next transaction is built while the cluster handles this one.
         """
+        await self._read_ahead()
         chunk = self._built.popleft() if self._built else await self._build_next_chunk()
         txn = chunk.build_txn()
         queues = sorted({prepared_job.new.queue for prepared_job in chunk.placed})
@@ -251,6 +258,13 @@ class _Batch:
         self.ids |= chunk.ids(txn, reply)
         self.marks.begun.update(queues)
         return True
+
+    async def _read_ahead(self) -> None:
+        """Fill `pending` for more than two chunks, so that it only becomes empty at the end."""
+        missing_count = max(2 * TXN_OPS_MAX + 1 - len(self.pending), 0)
+        new_jobs = await with_held_legacy_keys(self._job_space, islice(self._unread, missing_count))
+        self.pending += enumerate(new_jobs, self._read_count)
+        self._read_count += len(new_jobs)
 
     async def _await_while_building(self, txn: Awaitable[TxnReply]) -> TxnReply:
         """Await a transaction, and build the next chunk while it is in flight."""
