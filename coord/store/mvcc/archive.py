@@ -36,15 +36,15 @@ from coord.store.mvcc.history import Change
 from coord.store.part import Part, bytes_of
 from coord.store.scan import next_bytes
 
-CHUNK_CHANGES = 64
+CHUNK_CHANGES = 128  # zlib has a fixed cost, which dominates with fewer changes of jobs
 CHUNK_BYTES = 32 * limits.KIB
-SEGMENT_CHUNKS = 16
+SEGMENT_CHUNKS = 8
 LEAN_BYTES = 512  # a smaller value is not worth the search for it
 _PLAIN = b"\0"
 _COMPRESSED = b"\1"
 _RETRY_CHUNKS = 32  # chunks left uncompressed after one that did not compress well
 _CACHED_CHUNKS = 8
-_SLICE_KEYS = 16  # of a read; each may cost a chunk
+_SLICE_KEYS = 8  # of a read; each may cost a chunk
 _INDEXED_BYTES = 64  # overhead of a change in an index
 
 _start = attrgetter("start")

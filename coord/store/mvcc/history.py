@@ -20,8 +20,8 @@ are then as if compacted.
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from itertools import chain, repeat
-from operator import attrgetter, itemgetter
+from itertools import chain
+from typing import cast
 
 import msgspec
 
@@ -36,11 +36,11 @@ PATIENCE_STEPS = 128  # steps backwards before it also searches forwards
 _INDEX_CHANGES = 8  # larger records are indexed by key when searched
 _PART_CHANGES = 256  # changes fetched together from a record with runs
 _FOLLOWED_CHANGES = 16  # `changes_to` gives up on a key with more changes than this
+_FOLDER_CHANGES = 32  # larger records remember their folders, unless those are many
+_FOLDERS_MAX = 8
 # Module constants are faster to look up than the members of an enum.
 _PUT = EventKind.PUT
 _DELETE = EventKind.DELETE
-_written_key = attrgetter("kv.key")
-_head = itemgetter(0, 1)
 _SHIFT = CHUNK_REVISIONS.bit_length() - 1
 _MASK = CHUNK_REVISIONS - 1
 
@@ -126,6 +126,7 @@ class Record(msgspec.Struct, gc=False):
     runs: tuple[Run, ...] = ()
     first: dict[bytes, int] | None = None
     fill: Callable[[list[Changed], int, int], None] | None = None
+    known_folders: tuple[bytes, ...] | None = None
 
     def change(self, place: int) -> Changed:
         """Return the change at a position."""
@@ -178,6 +179,31 @@ class Record(msgspec.Struct, gc=False):
     def single_count(self) -> int:
         """The number of changes outside of runs."""
         return len(self.changes) - sum([run.stop - run.start for run in self.runs])
+
+    def folders(self) -> tuple[bytes, ...]:
+        """Return the folders of the keys outside of runs, each with its last slash.
+
+        A bulk operation changes hundreds of keys in two or three folders. With those, watches and
+        waiting claims need not each look at every key.
+        """
+        if self.known_folders is not None:
+            return self.known_folders
+        found: dict[bytes, None] = {}
+        for start, stop, is_run in self.stretches():
+            changes = () if is_run else cast("list[Change]", self.changes[start:stop])
+            found |= {(key := change.kv.key)[: key.rfind(b"/") + 1]: None for change in changes}
+        folders = tuple(found)
+        if len(self.changes) > _FOLDER_CHANGES and len(folders) <= _FOLDERS_MAX:
+            self.known_folders = folders
+        return folders
+
+    def relevant_starts(self, starts: tuple[bytes, ...]) -> tuple[bytes, ...]:
+        """Return at least those of some prefixes with which a key outside of runs begins."""
+        if len(self.changes) <= _FOLDER_CHANGES or len(folders := self.folders()) > _FOLDERS_MAX:
+            return starts
+        if any([folder.startswith(starts) for folder in folders]):
+            return starts
+        return tuple([start for start in starts if start.startswith(folders)])
 
     def growth(self, low: bytes, high: bytes | None) -> int:
         """Return by how many keys it has enlarged [low, high), without looking at any value."""
@@ -327,17 +353,15 @@ class History:
 
     def folders(self, first: int) -> tuple[dict[bytes, None], bool]:
         """See `Store.changed_folders`."""
-        keys: list[bytes] = []
+        folders: list[bytes] = []
         has_runs = False
         for entry in map(self.entry, range(first, self.revision + 1)):
             if type(entry) is KeyValue:
-                keys.append(entry.key)
+                folders.append(entry.key[: entry.key.rfind(b"/") + 1])
             elif type(entry) is Record:
                 has_runs |= bool(entry.runs)
-                for start, stop, is_run in entry.stretches():
-                    keys += () if is_run else map(_written_key, entry.changes[start:stop])
-        parts = dict.fromkeys(map(_head, map(bytes.rpartition, keys, repeat(b"/"))))
-        return dict.fromkeys(map(b"".join, parts)), has_runs
+                folders += entry.folders()
+        return dict.fromkeys(folders), has_runs
 
     def change_count(self, revision: int) -> int:
         """Return the number of changes in a kept revision."""
@@ -443,6 +467,9 @@ class History:
         if type(entry) is Record:
             changes: Iterable[Changed] = entry.each()
             if starts is not None:
+                starts = entry.relevant_starts(starts)
+                if not (starts or entry.runs):
+                    return []
                 changes = [
                     change
                     for change in changes
