@@ -100,6 +100,10 @@ class JobAction:
     only_dead: bool = False
     skips_undos: bool = False
 
+    @property
+    def _cause(self) -> str:
+        return self.reason or f"by {self.by}"
+
     async def apply(
         self, jobs: JobStore, job_id: JobId, warn: Callable[[str], object] | None = None
     ) -> None:
@@ -116,8 +120,7 @@ class JobAction:
                 if state not in (State.READY, State.RUNNING):
                     raise Refused(f"the job is not delayed: it is {state.label}")
             case "cancel":
-                reason = self.reason or f"by {self.by}"
-                state = await jobs.cancel(job_id, reason, now=self.skips_undos, by=self.by)
+                state = await jobs.cancel(job_id, self._cause, now=self.skips_undos, by=self.by)
                 if state not in (State.CANCELLED, State.RUNNING):
                     status = await jobs.find(job_id)
                     if status is not None and find_branch(status) is None:
@@ -139,12 +142,16 @@ class JobAction:
                 return error
             return None
 
+        cancelled_ids = set[JobId]()
+        if self.verb == "cancel":
+            cancelled_ids = {each async for each in jobs._cancel_waiting(ids, self._cause, self.by)}
+            ids = [job_id for job_id in ids if job_id not in cancelled_ids]
         if self.verb in ("cancel", "delete"):
             errors = await end_each(jobs.job_space, ids, try_one)
         else:
             errors = await with_each(ids, try_one)
         access_errors = [error for error in errors if error and error.code in _ACCESS_ERRORS]
-        if access_errors and all(errors):
+        if access_errors and all(errors) and not cancelled_ids:
             raise access_errors[0]
         return {job_id: str(error) for job_id, error in zip(ids, errors, strict=True) if error}
 

@@ -25,6 +25,7 @@ from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId, JobOutcome
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.operations import (
+    bulk_cancel,
     bulk_enqueue,
     cancellation,
     enqueue,
@@ -281,6 +282,18 @@ class JobStore:
         family, progress = await descendants.find_resumable(self.job_space, status, kind)
         await resume(self.job_space, family, progress, kind)
 
+    async def _cancel_waiting(
+        self, job_ids: Iterable[JobId], reason: str, by: str = ""
+    ) -> AsyncIterator[JobId]:
+        """Cancel some of the jobs in bulk, and yield their IDs. The others still need `cancel`."""
+        async for job_id in bulk_cancel.cancel_waiting(self.job_space, job_ids, reason):
+            await self._record_cancellation(job_id, reason, by)
+            yield job_id
+
+    @recorded("job", "cancel")
+    async def _record_cancellation(self, job_id: JobId, reason: str, by: str) -> None:
+        """Add the same record to the activity log as `cancel` does."""
+
     @recorded("tag", "cancel", is_rare=True)
     async def cancel_tagged(
         self, tag: str, reason: str = "", *, now: bool = False, by: str = ""
@@ -299,7 +312,8 @@ class JobStore:
         """
         work = await find_tagged_work(self.job_space, tag)
         cancel_one = partial(cancellation.cancel, self.job_space, reason=reason, now=now, by=by)
-        return await work.cancel(self.job_space, cancel_one)
+        cancel_many = partial(bulk_cancel.cancel_waiting, self.job_space, reason=reason)
+        return await work.cancel(self.job_space, cancel_one, cancel_many)
 
     @recorded("job")
     async def move(

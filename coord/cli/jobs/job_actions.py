@@ -1,6 +1,6 @@
 """`coord job cancel`, `retry` and `delete`."""
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 
 import click
 
@@ -72,18 +72,25 @@ async def cancel(
         _print_state(job_id, state, form)
         return state
 
+    async def cancel_many(ids: Sequence[JobId]) -> AsyncIterator[JobId]:
+        async for job_id in store._cancel_waiting(ids, reason):
+            _print_state(job_id, State.CANCELLED, form)
+            yield job_id
+
     if tag is not None:
         work = await find_tagged_work(store.job_space, tag)
         found = [*work.parents, *work.others]
         await confirm_for_jobs(store.job_space, found, yes, "cancel", skips_undos=now)
-        await work.cancel(store.job_space, cancel_one)
+        await work.cancel(store.job_space, cancel_one, cancel_many)
         return
     wanted = list(job_ids)
     if queue:
         for state in (State.RUNNING, *WAITING):
             wanted += [status.id async for status in store.every(queue, state)]
         await confirm_for_jobs(store.job_space, wanted, yes, "cancel", skips_undos=now)
-    await end_each(store.job_space, wanted, cancel_one)
+    cancelled_ids = {job_id async for job_id in cancel_many(wanted)}
+    remaining_ids = [job_id for job_id in wanted if job_id not in cancelled_ids]
+    await end_each(store.job_space, remaining_ids, cancel_one)
 
 
 @click.command(name="continue")

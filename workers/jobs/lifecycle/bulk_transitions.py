@@ -24,9 +24,11 @@ from coord.protocol.requests import (
 from coord.workers.jobs.calls.order import order_limit_in
 from coord.workers.jobs.families.index import FamilyKeys
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.events import EventType
 from coord.workers.jobs.lifecycle.tag_index import buckets_of
+from coord.workers.jobs.lifecycle.transitions import DueKind, due_delete
 
 ROWS_MIN = 4  # for fewer jobs, single steps cost no more
 ROWS_MAX = 128
@@ -125,6 +127,41 @@ def with_tag_entries(
     return _all_or_none(op, _build_unconditional_ops(column, entries)) if entries else op
 
 
+def can_cancel_many(job: Job) -> bool:
+    """Tell whether `cancel_many` can end a ready or delayed job: only its timer may index it."""
+    has_entries = job.limits or job.tags or job.history or job._spawned_in or job._failing
+    return not has_entries and can_end_many(job)
+
+
+def cancel_many(
+    places: Places,
+    queue: str,
+    due_unix_ms: int | None,
+    waiting: Sequence[KeyValue],
+    records: Sequence[bytes],
+    lease: int,
+) -> Bulk:
+    """Build one operation that does `end_waiting` for jobs that are cancelled.
+
+    The jobs are all ready, or all delayed until `due_unix_ms`. The encoded outcomes in `records`
+    are stored only if there is a lease. It logs no events, so it does nothing while there is a
+    subscriber.
+    """
+    queue_keys = places.queue(queue)
+    stem = JobId(queue, "")
+    source = queue_keys.ready if due_unix_ms is None else queue_keys.later
+    columns = [Column(source, delete=True)]
+    if due_unix_ms is not None:
+        columns.append(Column(due_delete(places, due_unix_ms, stem, DueKind.RUN).key, delete=True))
+    columns.append(Column(places.cancel(stem), delete=True))
+    if lease:
+        columns.append(Column(queue_keys.done, tuple(records), lease))
+    fences = tuple([kv.mod_revision for kv in waiting])
+    rows = ForEach(tuple(columns), _strip_prefix(source, waiting), fences, CompareTarget.MOD)
+    subscriptions = places.subscriptions_to(EventType.JOB_CANCELLED)
+    return Txn((ops.missing(subscriptions, prefix=True),), (rows,))
+
+
 def unless_counted(places: Places, queue: str, op: Bulk) -> Bulk:
     """Wrap `end_many` so that it does nothing if the queue's successes are being counted."""
     return Txn((ops.missing(places.count_total(queue)),), (op,))
@@ -138,7 +175,7 @@ def moved(op: Bulk, reply: Reply) -> list[bool]:
     if isinstance(op, ForEach):
         return rows_done(op, reply)
     assert isinstance(reply, TxnReply)
-    if len(op.success) == 1:  # see `unless_counted`
+    if len(op.success) == 1:  # see `unless_counted` and `cancel_many`
         (rows,) = op.success
         assert isinstance(rows, Bulk)
         count = rows.rows if isinstance(rows, ForEach) else len(rows.compare)

@@ -16,7 +16,7 @@ from coord.workers.jobs.families.stops import stop_branch
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.lineage import Branch
 from coord.workers.jobs.fields.tracebacks import headline
-from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.durable import FlowKeys
@@ -225,19 +225,8 @@ async def cancelled(
     if is_bare and not (found.job.was_started or found.job.history or found.attempt):
         job = replace(job, _stage_note=None)  # it has had no effect, so it needs no item record
     now_unix_ms = job_space.timer.now_unix_ms()
-    outcome = JobOutcome(
-        State.CANCELLED,
-        job.name,
-        attempt=found.attempt,
-        cause=reason,
-        cause_code=cause_codes.code_to_store(reason, code),
-        log=log,
-        created_unix_ms=job.created_unix_ms,
-        ended_unix_ms=now_unix_ms,
-        tags=() if is_bare else job.tags,
-        history=job.history,
-        saved_job=save_job(attempts.parked(job, found.kv)) if is_requested else None,
-    )
+    outcome = build_outcome(found, job, reason, now_unix_ms, code=code, is_requested=is_requested)
+    outcome = replace(outcome, log=log, tags=() if is_bare else job.tags)
     kept_ms = job.kept_ms
     lease = await job_space.leases.lease_for(kept_ms) if kept_ms else 0
     keeps_copy = job.is_staged and not is_bare  # only the repair of a pipeline reads it
@@ -249,6 +238,30 @@ async def cancelled(
         ending=outcome,
         lease=lease,
         keeps_copy=keeps_copy,
+    )
+
+
+def build_outcome(
+    found: JobStatus,
+    job: Job,
+    reason: str,
+    now_unix_ms: int,
+    *,
+    code: str = cause_codes.OTHER,
+    is_requested: bool = True,
+) -> JobOutcome:
+    """Build the outcome of a waiting job that is cancelled; see `cancelled`."""
+    return JobOutcome(
+        State.CANCELLED,
+        job.name,
+        attempt=found.attempt,
+        cause=reason,
+        cause_code=cause_codes.code_to_store(reason, code),
+        created_unix_ms=job.created_unix_ms,
+        ended_unix_ms=now_unix_ms,
+        tags=job.tags,
+        history=job.history,
+        saved_job=save_job(attempts.parked(job, found.kv)) if is_requested else None,
     )
 
 

@@ -1,6 +1,6 @@
 """Cancels the jobs that have a tag, and stops the jobs that they have started."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
 from attrs import frozen
 
@@ -25,9 +25,15 @@ class TaggedWork:
     others: Sequence[JobId]
 
     async def cancel(
-        self, job_space: JobSpace, cancel_one: Callable[[JobId], Awaitable[State]]
+        self,
+        job_space: JobSpace,
+        cancel_one: Callable[[JobId], Awaitable[State]],
+        cancel_many: Callable[[Sequence[JobId]], AsyncIterator[JobId]],
     ) -> dict[JobId, State]:
-        """Cancel each job, and return the results. A job that is no longer stored is omitted."""
+        """Cancel each job, and return the results. A job that is no longer stored is omitted.
+
+        `cancel_many` yields the jobs that it has cancelled, and `cancel_one` gets the others.
+        """
 
         async def cancel_if_known(job_id: JobId) -> State | None:
             try:
@@ -35,10 +41,12 @@ class TaggedWork:
             except UnknownJob:
                 return None
 
-        states: dict[JobId, State | None] = {}
+        states: dict[JobId, State | None] = dict.fromkeys((*self.parents, *self.others))
         for job_ids in (self.parents, self.others):
-            results = await end_each(job_space, job_ids, cancel_if_known)
-            states.update(zip(job_ids, results, strict=True))
+            states |= {job_id: State.CANCELLED async for job_id in cancel_many(job_ids)}
+            remaining_ids = [job_id for job_id in job_ids if states[job_id] is None]
+            results = await end_each(job_space, remaining_ids, cancel_if_known)
+            states.update(zip(remaining_ids, results, strict=True))
         return {job_id: state for job_id, state in states.items() if state is not None}
 
 
