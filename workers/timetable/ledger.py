@@ -50,7 +50,7 @@ class Fate(StrEnum):
     PAUSED = auto()
     OVERLAPPED = auto()  #: the previous run had not ended
     MISSED = auto()  #: no run could start in time
-    DROPPED = auto()  #: an edit or a removal has discarded its waiting run
+    DROPPED = auto()  #: an edit or a removal has discarded a run that could still start
     UNRECORDED = auto()  #: it has no run, and no row says why
     EARLY = auto()  #: the schedule did not exist yet
     UNKNOWN = auto()  #: it is older than the history of runs
@@ -210,14 +210,15 @@ class Ledger[R: RecordedRun = Fired]:
         """Return the fate of a decided time that has neither a run nor a gap."""
         if any(first <= due_unix_ms <= last for first, last in self._progress.waiting):
             return Fate.WAITING
-        if version.is_paused:
+        fates = (
+            Fate(fate)
+            for after_unix_ms, until_unix_ms, fate in reversed(self._rows)
+            if after_unix_ms < due_unix_ms <= until_unix_ms and fate in Fate
+        )
+        recorded = next(fates, Fate.UNRECORDED)
+        if version.is_paused and recorded is not Fate.MISSED:  # a postponed time can be missed
             return Fate.PAUSED
-        if self.is_forgotten(due_unix_ms):
-            return Fate.UNKNOWN
-        for after_unix_ms, until_unix_ms, fate in reversed(self._rows):
-            if after_unix_ms < due_unix_ms <= until_unix_ms and fate in Fate:
-                return Fate(fate)
-        return Fate.UNRECORDED
+        return Fate.UNKNOWN if self.is_forgotten(due_unix_ms) else recorded
 
 
 def with_row(rows: Sequence[Row], row: Row) -> tuple[Row, ...]:

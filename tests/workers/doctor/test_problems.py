@@ -273,7 +273,7 @@ def test_the_marks_of_successes_and_losses_stay_readable():
         expiries.add("mail", job, 9)
     asyncio.run(expiries.write(LocalCluster().client(), at, make))
     keys, morning = SchedulePlaces(at), Schedule("morning", Job("push"), Cron("0 9 * * *"))
-    missed: Any = record_miss_ops(keys, morning, 0, 48 * HOUR_MS, 2)[-1]
+    missed: Any = record_miss_ops(keys, morning, 0, 48 * HOUR_MS)[-1]
     marks |= {missed.key: missed.value, keys.miss_requested("morning", 9 * HOUR_MS): b""}
     asyncio.run(pause_and_snooze())
     stored = GOLDEN.with_name("marks-level-3.txt").read_bytes().splitlines()

@@ -16,6 +16,7 @@ from coord.workers.jobs.run_info import RunInfo, unwatched
 from coord.workers.schedules.fate_names import FATE_NAMES
 from coord.workers.schedules.schedule import ScheduleState
 from coord.workers.schedules.scheduler import starting
+from coord.workers.schedules.scheduler.ledger_rows import record_step
 from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.ledger import ROWS_MAX, Fate, with_row
 from tests.tiers import sampled
@@ -101,15 +102,10 @@ def read_lost_times(kit):
 
 
 def check_doctor(kit, history, fates):
-    """It reports only missed times, and all since the last pause, which can drop overdue ones."""
-    edits = [version.edit for version in kit.schedules.history("s")]
-    paused_unix_ms = max((edit.at_unix_ms for edit in edits if edit.what == "pause"), default=0)
+    """It reports exactly the missed times, and those that a reader of the day has not covered."""
     reported = {Fate.MISSED, Fate.UNCOVERED} if history.reads == "day" else {Fate.MISSED}
-    lost = sorted(due for due, fate in fates.items() if fate in reported)
-    recent = [due for due in lost if due > paused_unix_ms]
-    ((count, latest),) = read_lost_times(kit) or [(0, 0)]
-    assert len(recent) <= count <= len(lost)
-    assert latest in (recent[-1:] or [0, *lost])
+    lost = [due for due, fate in fates.items() if fate in reported]
+    assert read_lost_times(kit) == ([(len(lost), max(lost))] if lost else [])
 
 
 def check_views(kit, history, *, has_older_steward):
@@ -141,6 +137,10 @@ def check_views(kit, history, *, has_older_steward):
         assert {round(time.timestamp() * 1000) for time in planned} <= {*holes}
 
 
+def record_step_without_rows(places, schedule, before, plan):
+    return plan.state, record_step(places, schedule, before, plan)[1]
+
+
 def run_history(seed, monkeypatch):
     chance = random.Random(seed)
     history = History(chance.choice(("interval", "day", "params")))
@@ -155,8 +155,8 @@ def run_history(seed, monkeypatch):
         )
         for _ in range(7):
             with monkeypatch.context() as patch:
-                if has_older_steward and chance.random() < 0.5:  # it writes no rows
-                    patch.setattr(starting, "with_step_rows", lambda before, after, missed: after)
+                if has_older_steward and chance.random() < 0.5:
+                    patch.setattr(starting, "record_step", record_step_without_rows)
                 act(kit, history, chance)
         history.is_slow = False
         kit.schedules.resume("s")
@@ -185,6 +185,77 @@ def test_a_waiting_time_that_an_edit_drops_is_not_called_merged():
         fates = [FATE_OF_NOTE.get(line.note) for line in read_lines(kit)]
     assert fates[1:4] == [Fate.DROPPED, Fate.OVERLAPPED, Fate.OVERLAPPED]
     assert fates[7:11] == [None, Fate.MISSED, Fate.MISSED, None]
+
+
+def read_fates(kit):
+    """Return the fate of each past time without a run, or its outcome if it has no note."""
+    lines = [line for line in read_lines(kit) if line.due_unix_ms <= kit.now_unix_ms]
+    return [FATE_OF_NOTE.get(line.note, line.outcome) for line in lines]
+
+
+@pytest.mark.parametrize(
+    ("steps", "missed_count"),
+    [
+        (("cancel_old", "resume"), 2),
+        (("cancel_old", "skip", "rule", "resume"), 2),
+        (("cancel_old", "resume", "pause", "resume"), 2),
+        (("resume", "cancel_old"), 4),  # the resume had released the times of the pause
+    ],
+)
+def test_times_that_were_overdue_before_a_pause_are_missed_in_every_view(steps, missed_count):
+    history = History()
+    with Kit(history.app, start=START) as kit:
+        store = kit.schedules
+        history.app.schedule("s", "0 */6 * * *", history.load, overlap="queue_all")
+        kit.advance(hours=14, workers=False)
+        store.pause("s")
+        kit.advance(hours=12, workers=False)
+        for step in steps:
+            if step in POLICIES:
+                store.edit("s", overlap=step)
+            elif step == "rule":
+                store.edit("s", cron="0 */6 * 3 *")
+            else:
+                getattr(store, step)("s")
+        kit.run()
+        assert read_fates(kit) == [Fate.MISSED] * missed_count + ["paused"] * (4 - missed_count)
+        assert read_lost_times(kit) == [
+            (missed_count, read_lines(kit)[missed_count - 1].due_unix_ms)
+        ]
+        assert store.get("s").state.missed == missed_count
+
+
+def test_a_pause_drops_the_overdue_time_that_could_still_start_and_misses_older_ones():
+    history = History()
+    with Kit(history.app, start=START) as kit:
+        history.app.schedule("s", "0 * * * *", history.load, overlap="skip")
+        kit.advance(hours=3, workers=False)
+        kit.schedules.pause("s")
+        assert read_fates(kit) == [Fate.MISSED, Fate.MISSED, Fate.DROPPED]
+        assert read_lost_times(kit) == [(2, read_lines(kit)[1].due_unix_ms)]
+
+
+def test_with_catch_up_latest_the_doctor_omits_the_misses_that_a_later_run_has_replaced():
+    history = History()
+    with Kit(history.app, start=START) as kit:
+        history.app.schedule("s", "0 * * * *", history.load, overlap="skip", catch_up="latest")
+        kit.advance(hours=3, workers=False)
+        kit.run()
+        assert read_fates(kit) == [Fate.MISSED, Fate.MISSED, "done"]
+        assert read_lost_times(kit) == []
+
+
+def test_a_run_that_cannot_be_enqueued_is_missed_in_every_view(monkeypatch):
+    def refuse(*args):
+        raise Misuse("too large")
+
+    history = History()
+    with Kit(history.app, start=START) as kit:
+        history.app.schedule("s", "0 * * * *", history.load)
+        monkeypatch.setattr(starting, "enqueue", refuse)
+        kit.advance(hours=2)
+        assert read_fates(kit) == [Fate.MISSED, Fate.MISSED]
+        assert read_lost_times(kit) == [(2, read_lines(kit)[1].due_unix_ms)]
 
 
 def test_an_outage_and_a_long_overlap_are_one_row_each():

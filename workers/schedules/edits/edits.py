@@ -45,7 +45,12 @@ from coord.workers.schedules.edits.coverage_checks import (
     check_upstream_coverage,
     coverage_warnings,
 )
-from coord.workers.schedules.edits.history import pauses_in_force, read_history, read_last_edits
+from coord.workers.schedules.edits.history import (
+    paused_since,
+    pauses_in_force,
+    read_history,
+    read_last_edits,
+)
 from coord.workers.schedules.edits.long_waits import find_long_wait_warnings
 from coord.workers.schedules.edits.occurrence_status import read_series
 from coord.workers.schedules.edits.send_once import sends_once_by_default
@@ -61,14 +66,14 @@ from coord.workers.schedules.schedule import (
     SheetLayout,
     encode,
 )
-from coord.workers.schedules.scheduler.ledger_rows import with_edit_rows
-from coord.workers.schedules.scheduler.misses import build_edit_miss_ops, build_moved_miss_ops
+from coord.workers.schedules.scheduler.ledger_rows import record_edit
+from coord.workers.schedules.scheduler.misses import build_moved_miss_ops
 from coord.workers.schedules.scheduler.pending_intervals import is_waiting
 from coord.workers.schedules.scheduler.plan import after_edit, is_settled_ahead
 from coord.workers.schedules.scheduler.starting import edit_skip_event
 from coord.workers.schedules.scheduler.stored_form import decode_state, encode_state
 from coord.workers.schedules.scheduler.unfinished_runs import read_active_runs, read_unfinished_runs
-from coord.workers.timetable.times import next_due
+from coord.workers.timetable.times import dues, next_due
 
 Change = Callable[[Schedule | None], Schedule | None]
 """Returns the new schedule for the current one; None stands for no schedule."""
@@ -409,7 +414,9 @@ class EditContext:
         if new is not None and spec:
             check_known(spec.value, Schedule, f"schedule {name!r}")
         state = after_edit(old, old_state, new, now, occurrences)
-        state = with_edit_rows(old, old_state or state, state)
+        miss_ops = list[TxnOp]()
+        if old and old_state:
+            state, miss_ops = await self._record_dropped_times(old, new, old_state, state)
         if author.what == "skip" and old and new and old_state:
             _check_skip_in_time(old, new, (old_state, state))
         if new is not None:
@@ -443,9 +450,6 @@ class EditContext:
         # Report the scheduled times that the edit drops, as far as the role may write that.
         if old and old_state and (event := edit_skip_event(old, old_state, state, now)):
             steps += await self._build_event_ops(event)
-        miss_ops = list[TxnOp]()
-        if old and old_state and state.missed > old_state.missed:
-            miss_ops = await self._build_miss_ops(old, new, old_state, now)
         steps += miss_ops
         for step in build_moved_miss_ops(
             places, name, occurrences, now, adds_misses=bool(miss_ops)
@@ -479,16 +483,23 @@ class EditContext:
         log.warning("%s; no event could be recorded", event)
         return []
 
-    async def _build_miss_ops(
-        self, old: Schedule, new: Schedule | None, old_state: ScheduleState, now_unix_ms: int
-    ) -> list[TxnOp]:
-        """Return the operations that record what an edit misses, if the role allows them."""
-        steps = build_edit_miss_ops(self.places, old, new, old_state, now_unix_ms)
+    async def _record_dropped_times(
+        self, old: Schedule, new: Schedule | None, before: ScheduleState, after: ScheduleState
+    ) -> tuple[ScheduleState, list[TxnOp]]:
+        """Return the result of `record_edit`, without operations that the role does not allow."""
+        paused_unix_ms = 0
+        # Times stay undecided through a pause with `queue_all`, which a later edit may have ended.
+        earlier_times = dues(
+            old.rule, before.settled_unix_ms, min(old.edited_unix_ms, after.settled_unix_ms)
+        )
+        if old.paused and not old.runs_paused_times and any(earlier_times):
+            paused_unix_ms = paused_since(await read_history(self.client, self.places, old.name))
+        state, steps = record_edit(self.places, old, new, before, after, paused_unix_ms)
         if not steps or await self._is_permitted(old.name, steps):
-            return steps
+            return state, steps
         text = "its missed runs could not be recorded; run `coord role renew` as root"
         log.warning("schedule %s: %s", old.name, text)
-        return []
+        return state, []
 
     def _build_counting_ops(self, old: Schedule | None, new: Schedule) -> list[TxnOp]:
         """Return the operations that begin to count what the stages of a new pipeline wait for."""

@@ -5,7 +5,7 @@ versions of the settings.
 """
 
 from collections.abc import Sequence
-from itertools import pairwise
+from itertools import pairwise, takewhile
 
 from attrs import evolve, frozen
 
@@ -143,6 +143,13 @@ def resolve_undo(
     if earlier is None:
         return number, None
     return number, with_stops_of(earlier, current or last_schedule(history) or earlier)
+
+
+def paused_since(history: Sequence[Version]) -> int:
+    """Return when a schedule's current indefinite pause began; 0 if it has none."""
+    edits = (version.edit for version in reversed(history))
+    paused_edits = takewhile(lambda edit: edit.schedule and edit.schedule.paused, edits)
+    return min((edit.at_unix_ms for edit in paused_edits), default=0)
 
 
 def pauses_in_force(history: Sequence[Version], now_unix_ms: int) -> list[Pause]:

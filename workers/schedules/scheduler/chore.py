@@ -362,8 +362,11 @@ class _Scheduler:
             # Count the runs as missed, or the schedule would fail at the same scheduled time
             # forever.
             missed = planned.state.missed + len(planned.starts)
+            due_times = [run.due_unix_ms for run in planned.starts if not run.is_requested]
             planned = Plan(
-                msgspec.structs.replace(planned.state, missed=missed), backfill=planned.backfill
+                msgspec.structs.replace(planned.state, missed=missed),
+                backfill=planned.backfill,
+                missed_unix_ms=max(due_times, default=planned.missed_unix_ms),
             )
             txn, state = take(self._places, snapshot, planned, now)
         events = [*build_skip_event_ops(self._places, snapshot, state, now), *refusals]

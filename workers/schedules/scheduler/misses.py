@@ -1,6 +1,6 @@
 """Records missed scheduled times, which the doctor reports until they are run. No I/O.
 
-The transaction that adds a `MISSED` row to the ledger also writes this record. A row leaves the
+`ledger_rows` builds each record from a `MISSED` row, for the same transaction. A row leaves the
 history with its run, and only a read of that history finds it. These records stay for a year, and
 one read finds those of all schedules. The previous release reads and writes only these.
 
@@ -22,19 +22,17 @@ from coord.protocol.requests import TxnOp
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.pauses.gaps import paused_until
 from coord.workers.schedules.schedule import (
     CatchUp,
     Cause,
     Occurrence,
     Rule,
     Schedule,
-    ScheduleState,
     decode,
     encode,
 )
 from coord.workers.timetable.intervals import Interval
-from coord.workers.timetable.times import count_due_times, next_due, previous_due
+from coord.workers.timetable.times import count_due_times, previous_due
 
 KEPT_MS = 365 * DAY_MS  # the minimum retention, which equals that of an acknowledgement
 
@@ -115,11 +113,12 @@ def decode_missed(places: SchedulePlaces, kvs: Iterable[KeyValue]) -> dict[str, 
 
 
 def record_miss_ops(
-    places: SchedulePlaces, schedule: Schedule, after_unix_ms: int, until_unix_ms: int, count: int
+    places: SchedulePlaces, schedule: Schedule, after_unix_ms: int, until_unix_ms: int
 ) -> list[TxnOp]:
     """Build the operations that record the scheduled times of a period as missed."""
+    count = count_due_times(schedule.rule, after_unix_ms, until_unix_ms)
     last_due = previous_due(schedule.rule, until_unix_ms + 1) if count else None
-    if last_due is None or last_due <= after_unix_ms:
+    if last_due is None:
         return []
     name = schedule.name
     misses = Misses(schedule.rule, after_unix_ms, last_due, count)
@@ -127,29 +126,6 @@ def record_miss_ops(
         build_delete_misses_op(places, name, after_unix_ms - KEPT_MS),
         ops.put(places.miss(name, last_due), msgspec.json.encode(misses)),
     ]
-
-
-def build_edit_miss_ops(
-    places: SchedulePlaces,
-    old: Schedule,
-    new: Schedule | None,
-    before: ScheduleState,
-    now_unix_ms: int,
-) -> list[TxnOp]:
-    """Build the operations that record the undecided times which an edit drops as missed.
-
-    If the edit pauses or removes the schedule, times within the catch-up period are not recorded,
-    because the editor does not want them to run. Neither is a single date that is rescheduled.
-    """
-    after_unix_ms = before.settled_unix_ms
-    until_unix_ms = now_unix_ms
-    if new is None or new.paused or paused_until(new.rule, now_unix_ms):
-        until_unix_ms -= old.catch_up_ms + old.jitter_ms + 1
-    count = count_due_times(old.rule, after_unix_ms, until_unix_ms)
-    is_single = count == 1 and not before.firings and next_due(old.rule, now_unix_ms) is None
-    if is_single and new is not None and next_due(new.rule, now_unix_ms) is not None:
-        return []
-    return record_miss_ops(places, old, after_unix_ms, until_unix_ms, count)
 
 
 def build_moved_miss_ops(

@@ -48,7 +48,6 @@ from coord.workers.schedules.keys import SchedulePlaces, unique_of
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
     Backfill,
-    CatchUp,
     Cause,
     Overlap,
     Schedule,
@@ -57,13 +56,12 @@ from coord.workers.schedules.schedule import (
     encode,
     rule_header,
 )
-from coord.workers.schedules.scheduler.ledger_rows import with_step_rows
+from coord.workers.schedules.scheduler.ledger_rows import record_step
 from coord.workers.schedules.scheduler.misses import (
     KEPT_MS,
     build_catch_up_ops,
     build_delete_misses_op,
     build_trim_expired_ops,
-    record_miss_ops,
 )
 from coord.workers.schedules.scheduler.pending_intervals import (
     is_waiting,
@@ -79,7 +77,6 @@ from coord.workers.schedules.scheduler.stored_form import (
 )
 from coord.workers.timetable.intervals import KEPT_RUNS_MAX, Interval, started_id
 from coord.workers.timetable.times import (
-    count_due_times,
     interval_start,
     iso,
     jittered_unix_ms,
@@ -292,24 +289,8 @@ def record_decisions(
         )
         for deadline in new_deadlines(schedule, old_state, plan.state)
     ]
-    state = with_step_rows(old_state, plan.state, plan.missed_unix_ms)
-    return state, deadline_ops + _build_miss_ops(places, schedule, old_state, plan)
-
-
-def _build_miss_ops(
-    places: SchedulePlaces, schedule: Schedule, old_state: ScheduleState, plan: Plan
-) -> list[TxnOp]:
-    settled_unix_ms = plan.state.settled_unix_ms
-    count = plan.state.missed - old_state.missed
-    until_unix_ms = plan.missed_unix_ms or settled_unix_ms
-    if schedule.catch_up is CatchUp.LATEST and plan.state.missed:  # a later run covers all misses
-        if started_times := [
-            interval.due_unix_ms for interval in plan.starts if not interval.is_requested
-        ]:
-            return [build_delete_misses_op(places, schedule.name, max(started_times))]
-        if count_due_times(schedule.rule, until_unix_ms, settled_unix_ms):
-            return []
-    return record_miss_ops(places, schedule, old_state.settled_unix_ms, until_unix_ms, count)
+    state, miss_ops = record_step(places, schedule, old_state, plan)
+    return state, deadline_ops + miss_ops
 
 
 def build_skip_event_ops(
