@@ -31,7 +31,6 @@ from coord.workers.timetable.rule_versions import (
     find_rule_spans,
     with_late_skips,
 )
-from coord.workers.timetable.rules import Rule
 from coord.workers.timetable.times import dues, interval_start, is_in_pause, previous_due
 
 ROWS_MAX = 32  # between two runs; older ones are deleted
@@ -141,14 +140,13 @@ class Ledger[R: RecordedRun = Fired]:
         """Return the fate of a scheduled time, and the run that was started for it, if any."""
         if run := self.last_runs.get(due_unix_ms):
             return Fate.STARTED, run
-        edit_count = bisect_left(self._edit_times, due_unix_ms)
-        version = self._versions[max(edit_count - 1, 0)]
+        version = self._version_at(due_unix_ms)
         for gap in version.rule.calendar.gaps if version.rule.calendar else ():
             if gap.stops(due_unix_ms):
                 return Fate.SKIPPED if gap.kind == "skip" else Fate.PAUSED, None
         if self._merged_runs and (run := self._find_merged_run(due_unix_ms)):
             return Fate.UNCOVERED if run.number in self.uncovering else Fate.MERGED, run
-        if not edit_count:
+        if due_unix_ms <= self._edit_times[0]:
             return Fate.EARLY, None
         if due_unix_ms > self._progress.settled_unix_ms:
             current = self._versions[-1]
@@ -192,13 +190,13 @@ class Ledger[R: RecordedRun = Fired]:
 
     def _is_covered_pause(self, due_unix_ms: int) -> bool:
         """Tell whether a paused time lies within a later run's interval, as 0.6.0 stored it."""
-        return any(is_in_pause(rule, due_unix_ms) for rule in self._calendar_rules) and any(
+        return is_in_pause(self._version_at(due_unix_ms).rule, due_unix_ms) and any(
             start < due_unix_ms < due for due, start in self._recorded_starts.items()
         )
 
-    @cached_property
-    def _calendar_rules(self) -> set[Rule]:
-        return {version.rule for version in self._versions if version.rule.calendar}
+    def _version_at(self, due_unix_ms: int) -> RuleVersion:
+        """Return the version that applied at a time; the first one for a time before all edits."""
+        return self._versions[max(bisect_left(self._edit_times, due_unix_ms) - 1, 0)]
 
     def _find_merged_run(self, due_unix_ms: int) -> R | None:
         runs = self._merged_runs

@@ -258,6 +258,20 @@ def test_a_run_that_cannot_be_enqueued_is_missed_in_every_view(monkeypatch):
         assert read_lost_times(kit) == [(2, read_lines(kit)[1].due_unix_ms)]
 
 
+def test_a_time_after_an_early_resume_is_a_hole_if_a_late_run_does_not_cover_it():
+    history = History("day")
+    with Kit(history.app, start=START) as kit:
+        history.app.schedule("s", "0 3 * * *", history.load)
+        kit.schedules.pause("s", until=START + timedelta(days=1))
+        kit.schedules.resume("s")
+        kit.advance(hours=30, workers=False)
+        kit.run()
+        assert read_fates(kit) == [Fate.UNCOVERED, "done"]
+        due = read_lines(kit)[0].due_unix_ms
+        assert read_lost_times(kit) == [(1, due)]
+        assert due in [run.due_unix_ms for run in kit.schedules.intervals("s") if run.is_hole]
+
+
 def test_an_outage_and_a_long_overlap_are_one_row_each():
     history = History()
     history.is_slow = True
