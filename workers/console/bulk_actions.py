@@ -1,6 +1,8 @@
 """Runs the pages of a bulk action in the console's process, so that it needs no open browser.
 
-The progress is kept in memory for an hour. The activity log gets the action when it has ended.
+The progress is stored after each page, so that every console can report an action whose console has
+stopped. It is also kept in memory, because a role for some queues may not store it. The activity
+log gets the action when it has ended.
 """
 
 import asyncio
@@ -11,14 +13,21 @@ from typing import Any
 import msgspec
 from attrs import Factory, define
 
+from coord.client import ops
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused, Unavailable
+from coord.recipes.mirror import read_all
+from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.role_fallback import if_permitted
 
 RUNNING_MAX = 100
 KEPT_MAX = 1_000
 KEPT_MS = 3_600_000
+UNFINISHED_KEPT_MS = 7 * 86_400_000
+SILENCE_MS_MAX = 60_000  # without progress for longer, another console's action counts as stopped
 TRIES_MAX = 5  # of one page, while the cluster does not answer
 RETRY_MS = 2_000
+_STOPPED = "the console was stopped, or has failed"
 
 log = logging.getLogger("coord.workers")
 
@@ -35,6 +44,7 @@ class BulkAction(msgspec.Struct):
         done: how many jobs were changed so far.
         refused: how many were not; `refusal` is the first reason.
         warning: the first warning, if any.
+        updated_unix_ms: when it last reported its progress.
         ended_unix_ms: when it ended; 0 while it runs.
         error: why it ended before its last job; "" if it did not.
     """
@@ -45,8 +55,14 @@ class BulkAction(msgspec.Struct):
     refused: int = 0
     refusal: str = ""
     warning: str = ""
+    updated_unix_ms: int = 0
     ended_unix_ms: int = 0
     error: str = ""
+
+    @property
+    def kept_ms(self) -> int:
+        """How long it is reported after its last progress."""
+        return KEPT_MS if self.ended_unix_ms and not self.error else UNFINISHED_KEPT_MS
 
     def add(self, page: Any) -> None:
         """Count the `ChangedJobs` of one page."""
@@ -63,12 +79,15 @@ class BulkActions:
     _actions: dict[tuple[str, str], BulkAction] = Factory(dict)
     _tasks: dict[asyncio.Task[None], JobSpace] = Factory(dict)
 
-    def of(self, user: str, now_unix_ms: int) -> list[BulkAction]:
-        """Return a user's actions that run or have ended within the last hour, oldest first."""
+    async def of(self, job_space: JobSpace, user: str) -> list[BulkAction]:
+        """Return a user's recent actions on all consoles, oldest first."""
+        actions = await _read_stored(job_space, user)
+        actions |= {token: own for (owner, token), own in self._actions.items() if owner == user}
+        now_unix_ms = job_space.timer.now_unix_ms()
         return [
             action
-            for (owner, _), action in self._actions.items()
-            if owner == user and not 0 < action.ended_unix_ms < now_unix_ms - KEPT_MS
+            for action in actions.values()
+            if not 0 < action.ended_unix_ms < now_unix_ms - action.kept_ms
         ]
 
     async def start(
@@ -99,7 +118,7 @@ class BulkActions:
                     action.add(page)
                     if page.after:
                         first_page.set_result(page)
-                        await _finish(job_space, action, change, page.after)
+                        await _finish(job_space, user, action, change, page.after)
                         return
                 first_page.set_result(page)
             except Exception as error:
@@ -109,6 +128,8 @@ class BulkActions:
             finally:
                 first_page.cancel()
                 action.ended_unix_ms = job_space.timer.now_unix_ms()
+                if action.updated_unix_ms:
+                    await _store(job_space, user, action)
             del self._actions[key]  # its response has told everything
 
         task = asyncio.create_task(run(), name="console bulk action")
@@ -127,11 +148,14 @@ class BulkActions:
             task.cancel()
 
 
-async def _finish(job_space: JobSpace, action: BulkAction, change: ChangePage, after: str) -> None:
+async def _finish(
+    job_space: JobSpace, user: str, action: BulkAction, change: ChangePage, after: str
+) -> None:
     """Change the remaining pages. A page can be repeated, because changed jobs are skipped."""
     failures = 0
     try:
         while after:
+            await _store(job_space, user, action)
             try:
                 page = await change(after)
             except Unavailable, MaybeDone:
@@ -147,5 +171,39 @@ async def _finish(job_space: JobSpace, action: BulkAction, change: ChangePage, a
         action.error = str(error)
     finally:
         if after:
-            action.error = action.error or "the console was stopped, or has failed"
+            action.error = action.error or _STOPPED
             log.warning("%s ended after %d jobs: %s", action.title, action.done, action.error)
+
+
+async def _store(job_space: JobSpace, user: str, action: BulkAction) -> None:
+    """Store the progress of an action. A failure is logged, and does not stop the action."""
+    action.updated_unix_ms = job_space.timer.now_unix_ms()
+    key = job_space.places.bulk_actions(user) + action.token.encode()
+
+    async def write() -> None:
+        lease = await job_space.leases.lease_for(action.kept_ms)
+        await job_space.client.txn(success=[ops.put(key, msgspec.json.encode(action), lease=lease)])
+
+    try:
+        with if_permitted():
+            await job_space.leases.retrying(write)
+    except CoordError as error:
+        log.warning("the progress of %s was not stored: %s", action.title, error)
+
+
+async def _read_stored(job_space: JobSpace, user: str) -> dict[str, BulkAction]:
+    """Return a user's stored actions by token, oldest first. A silent one has ended."""
+    actions = {}
+    with if_permitted():
+        kvs, _ = await read_all(job_space.client, job_space.places.bulk_actions(user), prefix=True)
+        silent_before_unix_ms = job_space.timer.now_unix_ms() - SILENCE_MS_MAX
+        for kv in sorted(kvs.values(), key=lambda kv: kv.create_revision):
+            try:
+                action = msgspec.json.decode(kv.value, type=BulkAction)
+            except UNREADABLE as error:
+                log.warning("the progress at %r is unreadable: %s", kv.key, error)
+                continue
+            if not action.ended_unix_ms and action.updated_unix_ms < silent_before_unix_ms:
+                action.ended_unix_ms, action.error = action.updated_unix_ms, _STOPPED
+            actions[action.token] = action
+    return actions

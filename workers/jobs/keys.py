@@ -84,6 +84,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     outbox/relay/NAME          the last report of the relays of a table   value: RelayReport
     log/piece/, index/, budget, paused   the output of jobs; see `logs` and `log_pages`
     log/activity/SEQ           a change by a person, under a lease for its time   value: Activity
+    log/bulk/USER/TOKEN        the progress of a console's bulk action, under a lease
     log/restored/ID            when a job was brought back, in Unix ms, under a lease of a week
     log/event/SEQ              an event that has yet to reach its handlers  value: LifecycleEvent
     log/event/Q:SEQ            the same, from a user who may only cancel jobs of this queue
@@ -478,6 +479,10 @@ class Places:
         It is under the logs prefix, which every role that can change jobs may write.
         """
         return self.logs + b"activity/"
+
+    def bulk_actions(self, user: str) -> bytes:
+        """Return the prefix of the progress of one user's bulk actions in a console."""
+        return self.logs + f"bulk/{user.encode().hex()}/".encode()
 
     @property
     def events(self) -> bytes:

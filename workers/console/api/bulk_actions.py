@@ -9,10 +9,9 @@ from coord.workers.console.operation import operation
 
 @operation("GET /bulk/actions")
 async def list_bulk_actions(request: Request) -> list[BulkAction]:
-    """Return your actions with `background` that run on this console, or ended in the last hour."""
+    """Return your actions with `background` of the last hour, and unfinished ones of a week."""
     console = console_of(request)
-    now_unix_ms = console.jobs.job_space.timer.now_unix_ms()
-    actions: list[BulkAction] = request.app.state.sessions.bulk_actions.of(
-        console.user, now_unix_ms
+    actions: list[BulkAction] = await request.app.state.sessions.bulk_actions.of(
+        console.jobs.job_space, console.user
     )
     return actions

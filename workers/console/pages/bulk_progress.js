@@ -3,10 +3,10 @@
 import { get } from "./api.js";
 import { link } from "./components.js";
 import { h, morph } from "./dom.js";
-import { formatNumber, plural } from "./format.js";
+import { formatNumber, plural, sentence } from "./format.js";
 
 const ASK_MS = 500;
-const MISSES_MAX = 20; // behind a load balancer, only one of the consoles knows an action
+const MISSES_MAX = 20; // the console may be restarting
 const STORAGE_KEY = "coord-dismissed-actions";
 const DISMISSED_MAX = 100;
 const UNKNOWN = "the console no longer reports its progress, for example after a restart";
@@ -30,7 +30,7 @@ export async function followAction(token, title, first) {
     draw();
     findActions();
   });
-  dismiss(token);
+  if (!last.error) dismiss(token); // an unfinished action stays until the person dismisses it
   return last;
 }
 
@@ -63,8 +63,11 @@ export function forgetActions() {
 const isRunning = () => [...followed.values()].some(({ action }) => !action.ended_unix_ms);
 
 function line({ token, title, done, refused, refusal, warning, ended_unix_ms: ended, error }) {
-  const state = error ? "stopped" : ended ? "finished" : "running on the server";
-  const counts = [`${plural(done, "job")} done`, refused > 0 && `${formatNumber(refused)} rejected (${refusal})`];
+  const state = error ? "unfinished" : ended ? "finished" : "running on the server";
+  const counts = [
+    `${error ? "at least " : ""}${plural(done, "job")} done`,
+    refused > 0 && `${formatNumber(refused)} rejected (${refusal})`,
+  ];
   return h(
     "p",
     { "data-key": token, class: error || refused ? "bad" : "" },
@@ -72,7 +75,8 @@ function line({ token, title, done, refused, refusal, warning, ended_unix_ms: en
       "span",
       null,
       h("strong", null, title),
-      ` is ${state}: ${[...counts, warning, error].filter(Boolean).join(", ")}.`,
+      ` is ${state}: ${[...counts, warning].filter(Boolean).join(", ")}.`,
+      error && ` ${sentence(error)}. Repeat the action for the remaining jobs.`,
     ),
     ended > 0 && [
       link("/activity", "Activity"),

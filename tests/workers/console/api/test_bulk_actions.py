@@ -6,6 +6,7 @@ import pytest
 
 from coord.errors import Unavailable
 from coord.workers import State
+from coord.workers.console.bulk_actions import BulkActions
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
 from tests.workers.console.api.test_plan_histories import open_office
@@ -134,6 +135,66 @@ def test_an_interrupted_action_says_how_far_it_came(monkeypatch):
         await office.kit.advance(seconds=30)
         action = await wait_until_ended(office)
         assert (action["done"], action["error"]) == (4, "there is no leader")
+
+    in_office(play)
+
+
+@pytest.mark.parametrize("ending", ["stopped", "killed", "finished"])
+def test_another_console_tells_whether_an_action_has_finished(monkeypatch, ending):
+    from coord.workers.console.api import jobs
+
+    change_jobs = jobs.change_jobs
+
+    async def play(office):
+        may_continue = asyncio.Event()
+
+        async def change_one_page(*arguments):
+            if await count(office, State.READY) < 7:
+                await may_continue.wait()
+            return await change_jobs(*arguments)
+
+        async def read_elsewhere(seconds):
+            await office.kit.advance(seconds=seconds)
+            with monkeypatch.context() as patch:
+                patch.setattr(office.sessions, "bulk_actions", BulkActions())
+                actions = await office.get("/bulk/actions")
+            return [(each["done"], each["ended_unix_ms"] > 0, each["error"]) for each in actions]
+
+        monkeypatch.setattr(jobs, "ACT_JOBS", 4)
+        monkeypatch.setattr(jobs, "change_jobs", change_one_page)
+        await office.kit.store.pause("mail")
+        await enqueue(office, "work", *[{}] * 7)
+        path, body = "/bulk/jobs/cancel", {"match": {"queue": ["mail"]}}
+        token = (await show(office, path, body))["token"]
+        await office.post(path, body, expect=token, background="Cancel 7")
+        assert await read_elsewhere(1) == [(4, False, "")]
+        if ending == "finished":
+            may_continue.set()
+            assert await read_elsewhere(1) == [(7, True, "")]
+            assert await read_elsewhere(3700) == []
+            return
+        if ending == "stopped":
+            office.sessions.bulk_actions.stop()
+        unfinished = [(4, True, "the console was stopped, or has failed")]
+        assert await read_elsewhere(1 if ending == "stopped" else 61) == unfinished
+        assert await read_elsewhere(3700) == unfinished
+
+    in_office(play)
+
+
+def test_the_stored_progress_of_this_release_stays_readable():
+    stored = (
+        b'{"token":"9-a","title":"Delete 900 jobs","done":256,"refused":1,"refusal":"it runs",'
+        b'"warning":"","updated_unix_ms":%d,"ended_unix_ms":0,"error":""}'
+    )
+
+    async def play(office):
+        space = office.kit.store.job_space
+        prefix = space.places.logs + b"bulk/616e6e/"
+        await space.client.put(prefix + b"9-a", stored % space.timer.now_unix_ms())
+        (action,) = await BulkActions().of(space, "ann")
+        assert (action.title, action.done, action.refused) == ("Delete 900 jobs", 256, 1)
+        assert await BulkActions().of(space, "an") == []
 
     in_office(play)
 
