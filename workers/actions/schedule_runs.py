@@ -42,6 +42,7 @@ from coord.workers.schedules.schedule import Backfill, Schedule
 from coord.workers.schedules.scheduler.runs import RunRecord
 from coord.workers.schedules.scheduler.spawned_jobs import find_correction, find_resumable_run
 from coord.workers.schedules.scheduler.unfinished_runs import runs_up_to
+from coord.workers.schedules.sheets.schedule_labels import is_derived_name, schedule_label
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.intervals import Fired
 
@@ -81,9 +82,10 @@ class SelectedTimes:
 
 def describe_schedule(schedule: Schedule) -> str:
     """Return a schedule as a question names it."""
-    return (
-        f"“{schedule.title}” ({schedule.name})" if schedule.title else f"schedule {schedule.name}"
-    )
+    label = schedule_label(schedule)
+    if label == schedule.name:
+        return f"schedule {label}"
+    return f"“{label}”" if is_derived_name(schedule.name) else f"“{label}” ({schedule.name})"
 
 
 def describe_sending(schedule: Schedule) -> str:

@@ -30,6 +30,7 @@ from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.scheduler.runs import RunRecord
 from coord.workers.schedules.scheduler.unfinished_runs import read_active_runs
+from coord.workers.schedules.sheets.schedule_labels import schedule_label
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import dues
 
@@ -247,7 +248,7 @@ async def build_preview(
     ]
     changing_plans = [plan for plan in plans if not (plan.left or plan.error)]
     warnings = [
-        text if len(plans) == 1 else f"{plan.name}: {text}"
+        text if len(plans) == 1 else f"{_title_of(plan) or plan.name}: {text}"
         for plan in changing_plans
         for text in plan.warnings
     ]
@@ -282,7 +283,8 @@ async def _read_active_runs(store: ScheduleStore, plan: Planned) -> list[RunReco
 
 def _title_of(plan: Planned) -> str:
     schedule = plan.before or plan.after
-    return schedule.title if schedule else ""
+    label = schedule_label(schedule) if schedule else plan.name
+    return "" if label == plan.name else label
 
 
 def _compare(plan: Planned, given: Collection[str], now_unix_ms: int) -> ScheduleComparison:

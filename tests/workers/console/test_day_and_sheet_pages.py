@@ -228,3 +228,27 @@ async def import_first_version(store):
     rows = "".join(f"{name},push,2098-01-01,9:00\n" for name in "abc")
     plan = await store.plan_import(f"name,job,date,time\n{rows}".encode(), source="old.csv")
     await store.apply_plan(plan)
+
+
+def test_no_page_names_a_push_by_a_derived_name(served, page):
+    derived, chosen = "push-09-00-aff3fa47", "sale-20980301"
+
+    async def fill(store):
+        for name, text in ((derived, "Soup"), (chosen, "Tea")):
+            await store.set(Schedule(name, Job("push", {"text": text}), Cron("0 9 1 3 *")))
+
+    do(served, fill)
+    for path in ("/schedules?view=list", "/schedules?view=day&day=2098-03-01"):
+        page.open(served.address + path)
+        page.wait_for("td a", "Soup")
+        page.wait_for("td a", chosen)
+        assert not page.shows("main", derived)
+    page.open(f"{served.address}/schedules/{derived}")
+    page.wait_for("h1", "Soup")
+    page.click("button", "Pause until…")
+    page.wait_for("dialog", "Pause “Soup” until when?")
+    page.click("dialog button", "Go back")
+    page.click("button", "Run now")
+    page.wait_for("dialog", "Run “Soup” now?")
+    assert not page.shows("dialog", derived)
+    assert page.complaints() == []

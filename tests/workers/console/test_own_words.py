@@ -61,6 +61,8 @@ def test_activity_and_refusals_name_a_push_by_its_title_or_message(browser):
         records = browser.get(f"/api/v1/activity?text={text}")["records"]
         assert [record["action"] for record in records] == actions
     assert [record["title"] for record in records] == ["Soup", "Frühstück"]
+    actions = browser.get("/api/v1/schedule-actions")
+    assert actions["titles"] == dict(zip(names, ("Frühstück", "Soup"), strict=True))
     browser.headers = {}
     assert "--overlap" in browser.post(f"{path}/run?preview=true")["refusal"]
 

@@ -21,6 +21,7 @@ from coord.workers.console.schedule_plans import (
     build_preview,
     plan_changes,
 )
+from coord.workers.console.schedule_titles import ScheduleTitles
 from coord.workers.formatting.schedule_text import rule_words
 from coord.workers.jobs.families.stops import select_kind
 from coord.workers.schedules.bulk_actions.action_plans import ManyAction
@@ -29,6 +30,7 @@ from coord.workers.schedules.bulk_actions.actions import SCHEDULES_MAX, ActionRe
 from coord.workers.schedules.message import text_of
 from coord.workers.schedules.queries.listing import PAGE_SCHEDULES
 from coord.workers.schedules.scheduler.unfinished_runs import ALL_RUNS, StoppedRuns
+from coord.workers.schedules.sheets.schedule_labels import is_derived_name
 
 PAGE_ACTIONS = 50
 ActionId = Annotated[
@@ -101,10 +103,11 @@ class ActionRow(msgspec.Struct):
 
 
 class ActionRows(msgspec.Struct):
-    """A page of bulk actions."""
+    """A page of bulk actions. `titles` replace the derived names among the first three of each."""
 
     actions: list[ActionRow]
     after: str
+    titles: dict[str, str]
 
 
 class RemovedRow(msgspec.Struct):
@@ -180,12 +183,16 @@ async def preview_action(request: Request, body: ManySchedules) -> ActionPreview
 async def list_actions(request: Request, after: After = "") -> ActionRows:
     """Return the bulk actions of the last 30 days, newest first."""
     rows: list[ActionRow] = []
-    async for action in console_of(request).schedules.actions():
+    store = console_of(request).schedules
+    last_id = ""
+    async for action in store.actions():
         if len(rows) == PAGE_ACTIONS:
-            return ActionRows(rows, rows[-1].id)
+            last_id = rows[-1].id
+            break
         if not after or position_of(action.id) < position_of(after):
             rows.append(msgspec.convert(action, ActionRow, from_attributes=True))
-    return ActionRows(rows, "")
+    names = [name for row in rows for name in row.names[:3] if is_derived_name(name)]
+    return ActionRows(rows, last_id, await ScheduleTitles(store).read(names))
 
 
 async def _plan_undo(request: Request, action: str, body: UndoAction) -> Plan:

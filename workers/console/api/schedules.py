@@ -512,9 +512,13 @@ async def preview_schedule(
     return await _build_preview(request, name, body, month, await _read_copy(request, body.like))
 
 
+async def _describe(request: Request, name: str) -> str:
+    return describe_schedule((await console_of(request).schedules.find(name)).schedule)
+
+
 async def _plan_pause(request: Request, name: str, body: Pause) -> Plan:
     if body.until == "":
-        return ask_for_time(f"Pause schedule {name} until when?")
+        return ask_for_time(f"Pause {await _describe(request, name)} until when?")
     planned = await console_of(request).schedules.plan_stop("pause", name, body.until)
     plan = await _plan_one(request, "Pause {}?", planned)
     return await _as_stop(request, plan, name, stop_runs=body.stop_runs)
@@ -580,7 +584,7 @@ async def take_back_skips(
 
 async def _plan_resume(request: Request, name: str, body: Resume) -> Plan:
     if body.at == "":
-        return ask_for_time(f"When should schedule {name} resume?")
+        return ask_for_time(f"When should {await _describe(request, name)} resume?")
     planned = await console_of(request).schedules.plan_stop("resume", name, body.at)
     return await _plan_one(
         request, "Resume {} later?" if body.at else "Resume {}?", planned, body.revision

@@ -16,24 +16,24 @@ export const topic = "activity";
 export const title = () => "Activity";
 
 export async function load({ query }) {
-  const [page, { actions }] = await Promise.all([
+  const [page, { actions, titles }] = await Promise.all([
     get(`/api/v1/activity?${query}`),
-    getIfAllowed("/api/v1/schedule-actions", { actions: [] }),
+    getIfAllowed("/api/v1/schedule-actions", { actions: [], titles: {} }),
   ]);
   // The log has a bulk action only once it has finished.
   const unfinished = actions.filter((action) => ["running", "interrupted"].includes(action.state) && !action.undone_by);
-  return { ...page, unfinished };
+  return { ...page, unfinished, titles };
 }
 
 /** @param {Loaded<typeof load>} data */
-export function view({ records, after, unfinished }, { query }, { go, refresh }) {
+export function view({ records, after, unfinished, titles }, { query }, { go, refresh }) {
   const filter = (event) => {
     event.preventDefault();
     go(`/activity?${new URLSearchParams(formValues(event.currentTarget))}`);
   };
   return [
     pageHeader("Activity"),
-    unfinished.length > 0 && section("Unfinished bulk actions", actionTable(unfinished, refresh)),
+    unfinished.length > 0 && section("Unfinished bulk actions", actionTable(unfinished, titles, refresh)),
     h(
       "form",
       { class: "filters", role: "search", onsubmit: filter },

@@ -146,3 +146,17 @@ export const sentence = (text) =>
 
 /** Whether the jobs of a group may have other messages than its latest one. */
 export const hasVariants = (group) => group.message !== group.text && group.dead + group.retrying > 1;
+
+// The rules of `schedule_labels.py`.
+const DERIVED_NAME = /-(?!\d{8})[0-9a-f]{8}(-\d+)?$/;
+const LABEL_CHARS_MAX = 60;
+
+/** A schedule's title, or else its name. The start of its message replaces a name that an import has derived. */
+export function scheduleLabel({ name, title = "", text = "" }) {
+  if (title || !DERIVED_NAME.test(name)) return title || name;
+  const letters = [...text.trim().replace(/\s+/g, " ")];
+  return letters.slice(0, LABEL_CHARS_MAX).join("") + (letters.length > LABEL_CHARS_MAX ? "…" : "") || name;
+}
+
+/** The name to show next to a schedule's label; "" if it is the label, or nobody has chosen it. */
+export const chosenName = ({ name, title = "" }) => (title && !DERIVED_NAME.test(name) ? name : "");

@@ -20,7 +20,7 @@ import {
 } from "./components.js";
 import { addDays } from "./dates.js";
 import { draftPlace } from "./drafts.js";
-import { formatDuration, formatDue, plural } from "./format.js";
+import { formatDuration, formatDue, plural, scheduleLabel } from "./format.js";
 import { confirmPlan } from "./plan_dialog.js";
 import { gridQuery, resetGrid, runGrid } from "./run_grid.js";
 import { progressButtons, runProgress } from "./run_progress.js";
@@ -200,7 +200,7 @@ export function view(data, route, tools) {
   const skipped = data.state.skipped_in_a_row;
   return [
     pageHeader(
-      [h("bdi", null, data.title || data.name), " ", pauseBadge(data, data.rule.zone)],
+      [h("bdi", null, scheduleLabel(data)), " ", pauseBadge(data, data.rule.zone)],
       isOverdue(data) && [skipOverdueButton(data, tools), runButton(data, refresh, "strong")],
       pauseOrResume(data, refresh, isOverdue(data) ? "" : "strong"),
     ),
@@ -246,7 +246,7 @@ function summary(data, refresh) {
         : ["Last run", last && [link(pageOf(last.id), formatDue(last)), " ", badge(runState(last))]],
       ["Tags", tagLinks(data.tags)],
       ["Paused", pauses.length > 0 && pauses.map((each) => h("div", null, signature(each)))],
-      ["Name", data.title && h("code", null, data.name)],
+      ["Name", scheduleLabel(data) !== data.name && h("code", null, data.name)],
     ),
   );
 }
@@ -367,7 +367,7 @@ async function save({ refresh, go }) {
   isSaving = true;
   const [current, own] = [draft, place];
   const name = current.schedule.name || current.fields.name || suggestedName(current);
-  const subject = nameOf({ name, title: current.fields.title.trim() });
+  const subject = nameOf({ name, title: current.fields.title.trim(), text: current.schedule.text });
   try {
     if (!current.schedule.isNew) {
       // The edits apply to what others have saved meanwhile.

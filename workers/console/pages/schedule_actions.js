@@ -3,7 +3,7 @@
 import { labelOf, valueText } from "./argument_fields.js";
 import { absoluteTime, badge, beforeAndAfter, errorText, notify } from "./components.js";
 import { h } from "./dom.js";
-import { formatNumber, plural } from "./format.js";
+import { chosenName, formatNumber, plural, scheduleLabel } from "./format.js";
 import { confirmPlan, planButton } from "./plan_dialog.js";
 import { isPipeline } from "./schedule_parts.js";
 import { changeDetails, isPaused } from "./schedule_questions.js";
@@ -22,7 +22,10 @@ const LABELS = {
 };
 
 /** A schedule as messages name it. */
-export const nameOf = ({ name, title }) => (title ? `“${title}” (${name})` : `schedule ${name}`);
+export function nameOf(schedule) {
+  const [label, name] = [scheduleLabel(schedule), chosenName(schedule)];
+  return label === schedule.name ? `schedule ${label}` : `“${label}”${name && ` (${name})`}`;
+}
 
 export const apiPath = ({ name }) => `/api/v1/schedules/${encodeURIComponent(name)}`;
 

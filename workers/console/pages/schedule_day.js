@@ -5,7 +5,7 @@ import { addApprovals, runState } from "./approvals.js";
 import { badge, emptyText, link, stateLabel, table } from "./components.js";
 import { addDays, formatDay, pager, todayIn, wallTime } from "./dates.js";
 import { h } from "./dom.js";
-import { formatNumber, formatTime, plural, zone } from "./format.js";
+import { chosenName, formatNumber, formatTime, plural, scheduleLabel, zone } from "./format.js";
 import { runProgress } from "./run_progress.js";
 import { pageOf } from "./runs.js";
 import { outcomeOf, rowButtons, selectionBar, selectionColumn, selectWithin } from "./schedule_occurrences.js";
@@ -220,10 +220,10 @@ function columns(page, query, tools) {
     ["run", "backfill"].includes(cause) && h("small", null, "manual run"),
   ];
   /** @param {Schemas["DueTime"]} line */
-  const named = ({ name, title, is_removed: isRemoved, tags }) => [
-    link(`/schedules/${name}`, h("bdi", null, title || name)),
-    h("small", null, [title && name, isRemoved && "schedule removed"].filter(Boolean).join(" · ")),
-    tagLinks(tags, query),
+  const named = (line) => [
+    link(`/schedules/${line.name}`, h("bdi", null, scheduleLabel(line))),
+    h("small", null, [chosenName(line), line.is_removed && "schedule removed"].filter(Boolean).join(" · ")),
+    tagLinks(line.tags, query),
   ];
   const outcome = ({
     id,

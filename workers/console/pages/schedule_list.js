@@ -14,7 +14,7 @@ import {
   table,
 } from "./components.js";
 import { h } from "./dom.js";
-import { formatNumber, plural, zone } from "./format.js";
+import { chosenName, formatNumber, plural, scheduleLabel, zone } from "./format.js";
 import { pageOf } from "./runs.js";
 import { actOnMany, pauseBadge, pauseOrResume, runButton } from "./schedule_actions.js";
 import { skipOverdue, skipOverdueButton } from "./schedule_occurrences.js";
@@ -126,14 +126,14 @@ function marks(schedules, draw) {
     "Select all on this page",
     schedules.map((each) => each.name),
   );
-  return [all, (each) => box(`Select ${each.name}`, [each.name]), "mark"];
+  return [all, (each) => box(`Select ${chosenName(each) || scheduleLabel(each)}`, [each.name]), "mark"];
 }
 
 function columns(query, tools) {
   const { refresh } = tools;
   const named = (each) => [
-    link(`/schedules/${each.name}`, h("bdi", null, each.title || each.name)),
-    h("small", null, each.title && `${each.name} · `, each.runs, driftMark(each.declared)),
+    link(`/schedules/${each.name}`, h("bdi", null, scheduleLabel(each))),
+    h("small", null, chosenName(each) && `${each.name} · `, each.runs, driftMark(each.declared)),
     tagLinks(each.tags, query),
   ];
   return [

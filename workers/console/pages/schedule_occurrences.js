@@ -4,7 +4,7 @@ import { get, isAllowed, post, withoutEffect } from "./api.js";
 import { beforeAndAfter, errorText, isSecondClick, notify } from "./components.js";
 import { formatDay, todayIn, wallTime } from "./dates.js";
 import { h } from "./dom.js";
-import { formatNumber, formatTime, plural, sentence, zone as pageZone } from "./format.js";
+import { chosenName, formatNumber, formatTime, plural, scheduleLabel, sentence, zone as pageZone } from "./format.js";
 import { confirmPlan } from "./plan_dialog.js";
 import { apiPath, whyField } from "./schedule_actions.js";
 import { countRuns, isPipeline, runsText, textList } from "./schedule_parts.js";
@@ -97,7 +97,7 @@ export function selectionColumn(rows, page, tools) {
   const ownBox = (row) =>
     row.count
       ? box(`Select the runs at ${formatTime(row.at_unix_ms, page.zone)}`, [row])
-      : isSelectable(row) && box(`Select ${row.name}`, [row]);
+      : isSelectable(row) && box(`Select ${chosenName(row) || scheduleLabel(row)}`, [row]);
   return [
     box(
       "Select all on this page",
@@ -319,7 +319,7 @@ function previewList(outcomes, action, zone) {
   const texts = new Map(); // formatting a time is slow, and thousands of runs share a few times
   const moment = (unixMs) => texts.get(unixMs) ?? texts.set(unixMs, formatTime(unixMs, zone)).get(unixMs);
   const row = (outcome) => [
-    [h("bdi", null, outcome.title || outcome.name), h("small", { dir: "auto" }, outcome.text)],
+    [h("bdi", null, scheduleLabel(outcome)), h("small", { dir: "auto" }, outcome.text)],
     moment(outcome.before_unix_ms),
     { send: "Queued now", skip: "Skipped" }[action] ?? moment(outcome.after_unix_ms),
   ];
@@ -337,9 +337,9 @@ function previewList(outcomes, action, zone) {
 /** One sentence for each reason. */
 function rejections(rejected) {
   const byReason = new Map();
-  for (const { reason, name, title } of rejected) {
+  for (const { reason, ...schedule } of rejected) {
     if (!byReason.has(reason)) byReason.set(reason, []);
-    byReason.get(reason).push(title || name);
+    byReason.get(reason).push(scheduleLabel(schedule));
   }
   return [...byReason].slice(0, ROWS_SHOWN).map(([reason, names]) => {
     const more = names.length > 1 ? ` and ${formatNumber(names.length - 1)} more` : "";

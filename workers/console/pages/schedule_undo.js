@@ -3,7 +3,7 @@
 import { get } from "./api.js";
 import { absoluteTime, emptyText, link, notify, table } from "./components.js";
 import { h } from "./dom.js";
-import { formatNumber, plural } from "./format.js";
+import { formatNumber, plural, scheduleLabel } from "./format.js";
 import { planButton } from "./plan_dialog.js";
 import { apiPath, nameOf, reportOutcomes } from "./schedule_actions.js";
 import { changeDetails } from "./schedule_questions.js";
@@ -20,17 +20,22 @@ export async function loadTaken(shown, after) {
   return { shown, ...(await get(after ? `${path}?after=${encodeURIComponent(after)}` : path)) };
 }
 
-export function viewTaken({ shown, actions, schedules, count, after }, { refresh }) {
+export function viewTaken({ shown, actions, titles, schedules, count, after }, { refresh }) {
   return [
-    actions ? actionTable(actions, refresh) : removedTable(schedules, count, refresh),
+    actions ? actionTable(actions, titles, refresh) : removedTable(schedules, count, refresh),
     after && h("p", null, link(`/schedules?${new URLSearchParams({ view: shown, after })}`, "Older →")),
   ];
 }
 
-export function actionTable(actions, refresh) {
+export function actionTable(actions, titles, refresh) {
   if (!actions.length) return emptyText("There were no bulk actions in the last 30 days.");
   const names = ({ names, count }) => [
-    names.slice(0, NAMES_SHOWN).map((name, at) => [at > 0 && ", ", link(`/schedules/${name}`, name)]),
+    names
+      .slice(0, NAMES_SHOWN)
+      .map((name, at) => [
+        at > 0 && ", ",
+        link(`/schedules/${name}`, h("bdi", null, scheduleLabel({ name, text: titles[name] }))),
+      ]),
     count > NAMES_SHOWN && ` and ${formatNumber(count - NAMES_SHOWN)} more`,
   ];
   const undo = ({ id, state, undone_by: undone }) =>
@@ -67,7 +72,7 @@ function removedTable(schedules, count, refresh) {
       [
         "schedule",
         (each) => [
-          link(`/schedules/${each.name}`, h("bdi", null, each.title || each.name)),
+          link(`/schedules/${each.name}`, h("bdi", null, scheduleLabel(each))),
           h("small", null, each.rule_words),
         ],
       ],
@@ -126,5 +131,5 @@ const undoActionButton = (path, onDone) =>
 export function undoOfferButton({ label, path, body }, schedule, onDone) {
   if (path.startsWith("/api/v1/schedule-actions/")) return undoActionButton(path, onDone);
   if (path.endsWith("/undo")) return restoreButton(label, schedule, body, { onDone });
-  return planButton(label, path, body, { details: changeDetails, onDone });
+  return planButton(label, path, body, { details: changeDetails, subject: nameOf(schedule), onDone });
 }

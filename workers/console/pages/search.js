@@ -4,7 +4,7 @@ import { getIfAllowed } from "./api.js";
 import { addApprovals, runState } from "./approvals.js";
 import { badge, emptyText, link, pageHeader, section } from "./components.js";
 import { h } from "./dom.js";
-import { pipelineTitle } from "./format.js";
+import { chosenName, pipelineTitle, scheduleLabel } from "./format.js";
 import { apiQuery } from "./job_search.js";
 import { PAGES } from "./shell.js";
 
@@ -38,8 +38,8 @@ function kindsFor(text) {
       find: async () =>
         (await read("schedules", { search: text, limit: SHOWN }))?.schedules.map((it) => [
           `/schedules/${it.name}`,
-          it.title || it.name,
-          it.title && it.name,
+          scheduleLabel(it),
+          chosenName(it),
         ]),
     },
     {

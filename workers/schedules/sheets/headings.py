@@ -201,14 +201,13 @@ def _unknown_column_error(heading: str, parameters: Parameters) -> Misuse:
             f"unknown column {heading!r:.100}; write {f'{similar}, or ' if similar else ''}"
             f"{spellings}. The usual columns are {usual}"
         )
-    cause, advice = "no function is chosen", "choose one"
-    if parameters.unknown_functions:
-        function = parameters.unknown_functions[0]
-        cause = f"column job: no worker has declared the function {function!r:.100}"
-        advice = "correct the function's name, or start its worker"
+    doubt = f"so coord cannot tell whether {heading!r:.100} is one of its arguments"
+    if not parameters.unknown_functions:
+        return NeedsMatching(f"no function is chosen, {doubt}; choose one")
+    function = parameters.unknown_functions[0]
     return NeedsMatching(
-        f"{cause}, so coord cannot tell whether {heading!r:.100} is one of its arguments; "
-        f"{advice}. Otherwise write {spellings}"
+        f"column job: no worker has declared the function {function!r:.100}, "
+        f"{doubt}; correct the function's name, or start its worker. Otherwise write {spellings}"
     )
 
 

@@ -5,13 +5,19 @@ import re
 from coord.workers.schedules.message import text_of
 from coord.workers.schedules.schedule import Schedule
 
-_DERIVED_NAME = re.compile(r".*-[0-9a-f]{8}(-\d+)?")
+# Eight digits are more likely a date or a customer's number. `format.js` has this rule too.
+_DERIVED_NAME = re.compile(r".*-(?!\d{8})[0-9a-f]{8}(-\d+)?")
 _TEXT_CHARS_MAX = 60
+
+
+def is_derived_name(name: str) -> bool:
+    """Tell whether a name looks like one that an import derives from a row."""
+    return _DERIVED_NAME.fullmatch(name) is not None
 
 
 def schedule_label(schedule: Schedule) -> str:
     """Return the title, or else the name. The start of the message replaces a derived name."""
-    if schedule.title or not _DERIVED_NAME.fullmatch(schedule.name):
+    if schedule.title or not is_derived_name(schedule.name):
         return schedule.title or schedule.name
     text = " ".join(text_of(schedule).split())
     return f"{text[:_TEXT_CHARS_MAX]}…" if len(text) > _TEXT_CHARS_MAX else text or schedule.name
