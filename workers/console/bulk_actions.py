@@ -2,7 +2,7 @@
 
 The progress is stored after each page, so that every console can report an action whose console has
 stopped. It is also kept in memory, because a role for some queues may not store it. The activity
-log gets the action when it has ended.
+log gets the first page immediately, so that a crash cannot hide who acted, and the rest at the end.
 """
 
 import asyncio
@@ -115,12 +115,12 @@ class BulkActions:
             try:
                 async with job_space.activity.acting("console"):
                     page = await change(after)
-                    action.add(page)
-                    if page.after:
-                        first_page.set_result(page)
-                        await _finish(job_space, user, action, change, page.after)
-                        return
+                action.add(page)
                 first_page.set_result(page)
+                if page.after:
+                    async with job_space.activity.acting("console"):
+                        await _finish(job_space, user, action, change, page.after)
+                    return
             except Exception as error:
                 if first_page.done():
                     raise

@@ -58,7 +58,6 @@ export function planButton(label, path, body = {}, options = {}) {
 export async function confirmPlan(label, path, body = {}, options = {}) {
   const subject = options.subject ?? subjectOf(path, body);
   const send = options.send ?? ((to, content) => change(subject, to, content));
-  const titleOf = (plan) => plan.question.replace(/\?$/, "").slice(0, TITLE_CHARS_MAX);
   const confirm = (plan, content) => {
     const background = PAGED.test(path) ? `&background=${encodeURIComponent(titleOf(plan))}` : "";
     return send(`${path}?expect=${plan.token}${background}`, content);
@@ -82,6 +81,13 @@ export async function confirmPlan(label, path, body = {}, options = {}) {
     notify(errorText(error, subject), "bad");
     return null;
   }
+}
+
+/** The title of a bulk action. It has the plan's filters, so that an unfinished action can be repeated later. */
+function titleOf({ question, rows }) {
+  const filters = rows.filter(({ before }) => before === null).map(({ label, after }) => `${label}: ${after}`);
+  const title = question.replace(/\?$/, "") + (filters.length ? ` (${filters.join("; ")})` : "");
+  return [...title].slice(0, TITLE_CHARS_MAX).join("");
 }
 
 function report(label, subject, { done = 0, refused = [], warnings = [] }, text) {

@@ -32,6 +32,11 @@ async def count(office, state):
     return (await office.kit.store.counts("mail"))[state]
 
 
+async def read_activity(office):
+    records = office.kit.store.activity.newest()
+    return [(record.action, record.count) async for _, record in records if record.kind == "job"]
+
+
 async def wait_until_ended(office):
     await office.sessions.bulk_actions.wait(office.kit.store.job_space)
     (action,) = await office.get("/bulk/actions")
@@ -106,9 +111,7 @@ def test_a_deletion_finishes_without_its_page_and_leaves_no_record(monkeypatch):
         action = await wait_until_ended(office)
         assert (action["title"], action["done"], action["error"]) == ("Delete 7", 7, "")
         assert [job["id"] for job in (await office.get("/jobs?queue=mail"))["jobs"]] == [late_id]
-        _, record = await anext(records := office.kit.store.activity.newest())
-        await records.aclose()
-        assert (record.action, record.count) == ("delete", 7)
+        assert await read_activity(office) == [("delete", 3), ("delete", 4)]
 
     in_office(play)
 
@@ -168,6 +171,7 @@ def test_another_console_tells_whether_an_action_has_finished(monkeypatch, endin
         token = (await show(office, path, body))["token"]
         await office.post(path, body, expect=token, background="Cancel 7")
         assert await read_elsewhere(1) == [(4, False, "")]
+        assert await read_activity(office) == [("cancel", 4)]
         if ending == "finished":
             may_continue.set()
             assert await read_elsewhere(1) == [(7, True, "")]
