@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 
 from coord.client import ops
-from coord.protocol.requests import Put, TxnOp
+from coord.protocol.requests import DeleteRange, Put, TxnOp
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
@@ -58,10 +58,12 @@ def build_end_ops(places: Places, job_id: JobId, job: Job, state: State, lease: 
         return []
     if job.result_ttl_ms:
         return build_put_ops(places, job_id, job.tags, lease)
-    return build_delete_ops(places, job_id, job.tags)
+    return [*build_delete_ops(places, job_id, job.tags)]
 
 
-def build_delete_ops(places: Places, job_id: JobId, tags: Tags, kept: Tags = ()) -> list[TxnOp]:
+def build_delete_ops(
+    places: Places, job_id: JobId, tags: Tags, kept: Tags = ()
+) -> list[DeleteRange]:
     """Build the operations that delete a job's entries, except for those of the `kept` tags."""
     buckets = (bucket for bucket in buckets_of(tags) if bucket not in buckets_of(kept))
     return list(map(ops.delete, _keys_of(places, job_id, buckets)))

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, TxnOp
+from coord.protocol.requests import Compare, DeleteRange, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.calls import order
@@ -199,7 +199,7 @@ def origin_of(places: Places, job_id: JobId, entry: KeyValue, job: Job) -> Origi
     Its condition fails if the spawn was enqueued, cancelled or woken meanwhile.
     """
     key = places.queue(job_id.queue).later + job_id.item.encode()
-    operations: list[TxnOp] = [
+    operations: list[DeleteRange] = [
         ops.delete(key),
         ops.delete(entry.key),
         *order.build_leave_line_ops(places, job_id, job),
