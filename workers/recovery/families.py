@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
-from coord.recipes.mirror import Mirror
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import NotReplayable, UnknownJob
@@ -26,7 +25,7 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.recovery.restore import build_requeue_txn
 from coord.workers.recovery.retry import replay
-from coord.workers.steward.chore import TXNS_MAX, Tenure, commit_txns
+from coord.workers.steward.chore import TXNS_MAX, Tenure, commit_txns, follow_requests
 
 _ENTRY_KINDS: dict[str, tuple[EntryKind, ...]] = {
     "stopped": ("stopped",),
@@ -42,11 +41,9 @@ class ResumeChore:
 
     async def run(self, tenure: Tenure) -> None:
         """Answer requests until cancelled."""
-        job_space = tenure.job_space
-        async with Mirror(tenure.client, FamilyKeys(tenure.places).folder("resume")) as mirror:
-            while True:
-                await with_each([*mirror.keys.values()], partial(_resume, tenure, job_space))
-                await mirror.change()
+        resume = partial(_resume, tenure, tenure.job_space)
+        prefix = FamilyKeys(tenure.places).folder("resume")
+        await follow_requests(tenure, prefix, lambda requests: with_each(requests, resume))
 
 
 async def _resume(tenure: Tenure, job_space: JobSpace, request: KeyValue) -> None:

@@ -15,9 +15,10 @@ from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, Txn, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
+from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waits import until_set
+from coord.recipes.parts.waits import until_changed, until_set
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
@@ -89,6 +90,20 @@ class Chore(Protocol):
 
 
 # --- steps of many jobs ---------------------------------------------------------------------------
+
+
+async def follow_requests(
+    tenure: Tenure, prefix: bytes, answer: Callable[[list[KeyValue]], Awaitable[object]]
+) -> None:
+    """Pass the keys under a prefix to `answer`, which deletes them, and repeat after each write.
+
+    The keys are read each time. A mirror would show the answered ones again until it had received
+    all their deletions.
+    """
+    while True:
+        requests, revision = await read_all(tenure.client, prefix, prefix=True)
+        await answer([*requests.values()])
+        await until_changed(tenure.client, prefix, revision, prefix=True, no_delete=True)
 
 
 async def commit_txns(tenure: Tenure, moves: Sequence[PendingTxn], *beside: TxnOp) -> list[bool]:

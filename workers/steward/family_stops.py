@@ -22,7 +22,7 @@ from coord.workers.jobs.operations.purge import find_readable
 from coord.workers.jobs.queries.descendants import find_branch
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.queries.status import JobStatus
-from coord.workers.steward.chore import Tenure, commit_txns
+from coord.workers.steward.chore import Tenure, commit_txns, follow_requests
 
 PAGE_ENTRIES = 512
 
@@ -34,15 +34,24 @@ class FamilyStopChore:
 
     async def run(self, tenure: Tenure) -> None:
         """Answer requests until cancelled."""
-        await first_of(_follow_sweeps(tenure), _follow_stop_requests(tenure))
+        sweeps = FamilyKeys(tenure.places).folder("sweep")
+        await first_of(
+            follow_requests(tenure, sweeps, partial(_sweep_all, tenure)),
+            _follow_stop_requests(tenure),
+        )
 
 
 async def _follow_stop_requests(tenure: Tenure) -> None:
     async with Mirror(tenure.client, tenure.places.cancels) as mirror:
+        changed_keys = {*mirror.keys}
         while True:
-            requests = [kv for key, kv in mirror.keys.items() if key.endswith(STOP_REQUEST)]
+            requests = [
+                mirror.keys[key]
+                for key in sorted(changed_keys)
+                if key.endswith(STOP_REQUEST) and key in mirror.keys
+            ]
             await with_each(requests, partial(_store_stop, tenure))
-            await mirror.change()
+            changed_keys = {event.kv.key for event in await mirror.change()}
 
 
 async def _store_stop(tenure: Tenure, request: KeyValue) -> None:
@@ -59,13 +68,10 @@ async def _store_stop(tenure: Tenure, request: KeyValue) -> None:
     await commit_txns(tenure, [PendingTxn((is_requested,), (ops.delete(request.key),))])
 
 
-async def _follow_sweeps(tenure: Tenure) -> None:
+async def _sweep_all(tenure: Tenure, requests: list[KeyValue]) -> None:
     keys = FamilyKeys(tenure.places)
-    async with Mirror(tenure.client, keys.folder("sweep")) as mirror:
-        while True:
-            last_requests = {keys.family_in(key): key for key in sorted(mirror.keys)}
-            await with_each([*last_requests.values()], partial(_sweep, tenure))
-            await mirror.change()
+    last_requests = {keys.family_in(kv.key): kv.key for kv in requests}
+    await with_each([*last_requests.values()], partial(_sweep, tenure))
 
 
 async def _sweep(tenure: Tenure, request: bytes) -> None:
