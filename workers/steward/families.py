@@ -179,13 +179,13 @@ async def _forget(tenure: Tenure, families: Sequence[str]) -> None:
         _build_forget_txn(tenure, family, reply.revision)
         for family, reply in zip(families, replies, strict=True)
     ]
+    results = zip(families, await commit_txns(tenure, txns), strict=True)
     # An endless chain keeps its family alive. Nobody can read its counts any more, so they go.
-    trims = [
-        PendingTxn((), _build_trim_ops(keys, family))
-        for family, is_deleted in zip(families, await commit_txns(tenure, txns), strict=True)
-        if not is_deleted and root_of(family)
-    ]
+    alive = [family for family, is_deleted in results if not is_deleted]
+    trims = [PendingTxn((), _build_trim_ops(keys, family)) for family in alive if root_of(family)]
     await commit_txns(tenure, trims)
+    # A slow chain may never add MERGED_RECORDS records within the term of one steward.
+    await with_each(alive, partial(_merge_additions, tenure))
 
 
 async def _delete_stopped_fan_outs(tenure: Tenure, family: str, kvs: Sequence[KeyValue]) -> None:
