@@ -33,7 +33,7 @@ from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.purge import delete_purged_record, end_each, find_readable
 from coord.workers.jobs.operations.rehearsal import rehearse
 from coord.workers.jobs.queries.descendants import (
-    count_descendants,
+    count_if_permitted,
     find_branch,
     find_resumable,
     has_work_to_stop,
@@ -464,7 +464,7 @@ class _Selection:
                 subject = f"the jobs that {job.name} has spawned"
                 rows = [Change("Spawned jobs", "waiting", "stopped")]
             rows += describe_arguments(job.args or {})
-            if verb == "cancel" and (counts := await count_descendants(self._job_space, job)):
+            if verb == "cancel" and (counts := await count_if_permitted(self._job_space, job)):
                 notes.append(f"Now: {counts}.")
             if verb == "retry" and (repair := await plan_job_retry(self._job_space, job.id)):
                 notes += repair.lines

@@ -22,7 +22,7 @@ from collections.abc import (
     Iterator,
     Sequence,
 )
-from contextlib import aclosing, contextmanager
+from contextlib import aclosing, contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
@@ -77,6 +77,7 @@ lazy from coord.workers.jobs.queries.descendants import as_report, count_descend
 lazy from coord.workers.jobs.queries.lookup import find_moved
 lazy from coord.workers.jobs.queries.status import JobStatus
 lazy from coord.workers.jobs.queries.waits import IndexedOutcome, time_limit
+lazy from coord.workers.jobs.role_fallback import if_permitted
 lazy from coord.workers.jobs.store import JobStore
 
 Reach = Callable[[], Awaitable["JobStore"]]
@@ -357,19 +358,19 @@ class AsyncJobHandle[R]:
         """
         if report := await self._read_report():
             return report
-        try:
+        with suppress(UnknownJob), if_permitted():
             return as_report(await self.descendants())
-        except UnknownJob:
-            return None
+        return None
 
     async def descendants(self) -> RunProgress | None:
         """Count the jobs that this job has spawned or has as children, at any depth.
 
-        The counts are kept as long as the job's result. Returns None if there are no such jobs, if
-        they are counted at a job that has started this one, or if the role is limited to queues.
+        The counts are kept as long as the job's result. Returns None if there are no such jobs, or
+        if they are counted at a job that has started this one.
 
         Raises:
             UnknownJob: the job does not exist, or its result has expired.
+            Refused: the user's role is restricted to some queues. Add the role `viewer`.
         """
         return await count_descendants((await self._get_store()).job_space, await self.status())
 
@@ -687,11 +688,12 @@ class JobHandle[R]:
     def descendants(self) -> RunProgress | None:
         """Count the jobs that this job has spawned or has as children, at any depth.
 
-        The counts are kept as long as the job's result. Returns None if there are no such jobs, if
-        they are counted at a job that has started this one, or if the role is limited to queues.
+        The counts are kept as long as the job's result. Returns None if there are no such jobs, or
+        if they are counted at a job that has started this one.
 
         Raises:
             UnknownJob: the job does not exist, or its result has expired.
+            Refused: the user's role is restricted to some queues. Add the role `viewer`.
         """
         counts: RunProgress | None = self._wait(self._handle.descendants())
         return counts

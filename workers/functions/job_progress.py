@@ -6,7 +6,7 @@ from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.jobs.states import ENDED, State
 lazy from coord.recipes.progress import Progress
 lazy from coord.workers.jobs.families.counts import RunProgress
-lazy from coord.workers.jobs.queries.descendants import as_report, count_descendants
+lazy from coord.workers.jobs.queries.descendants import as_report, count_if_permitted
 lazy from coord.workers.jobs.queries.status import JobStatus
 
 ProgressState = Literal["waiting", "running", "done", "dead", "cancelled", "expired"]
@@ -84,5 +84,5 @@ async def read_shown_progress(
 ) -> tuple[Progress | None, RunProgress | None]:
     """Return the job's own report or else that of its descendants, and their counts."""
     report = None if status.state in ENDED else await handle._read_report()
-    counts = await count_descendants((await handle._get_store()).job_space, status)
+    counts = await count_if_permitted((await handle._get_store()).job_space, status)
     return report or as_report(counts), counts

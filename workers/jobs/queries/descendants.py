@@ -23,17 +23,26 @@ def find_branch(status: JobStatus) -> Branch | None:
 async def count_descendants(job_space: JobSpace, status: JobStatus) -> RunProgress | None:
     """Count a root's family, or the children of any other unfinished durable function.
 
-    Returns None if there are none, or if the user may not read them.
+    Returns None if there are none.
+
+    Raises:
+        Refused: the user's role is restricted to some queues.
     """
     if (branch := find_branch(status)) is None:
         return None
+    if not branch.ancestors:
+        first = _list_first_spawns(status, branch)
+        if counts := await count_family(job_space, branch.family, first, with_children=True):
+            return counts
+    if status.job is not None:
+        return await count_groups(job_space, FlowKeys(job_space.places, status.id).children)
+    return None
+
+
+async def count_if_permitted(job_space: JobSpace, status: JobStatus) -> RunProgress | None:
+    """Like `count_descendants`, for a view that is also useful without the counts."""
     with if_permitted():
-        if not branch.ancestors:
-            first = _list_first_spawns(status, branch)
-            if counts := await count_family(job_space, branch.family, first, with_children=True):
-                return counts
-        if status.job is not None:
-            return await count_groups(job_space, FlowKeys(job_space.places, status.id).children)
+        return await count_descendants(job_space, status)
     return None
 
 
@@ -85,7 +94,9 @@ async def find_resumable(
         raise Refused(f"job {status.id} was started by job {root}; continue that job instead")
     counts = await count_spawned(job_space, status)
     if branch is None or counts is None:
-        raise Refused(f"job {status.id} has spawned no jobs")
+        raise Refused(
+            f"job {status.id} has spawned no jobs, or did so while a worker of 0.12.0 was running"
+        )
     if not count_resumable(counts, kind):
         raise Refused(f"job {status.id} has no {kind} jobs: {counts}")
     return branch.family, counts

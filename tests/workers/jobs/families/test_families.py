@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -22,7 +23,8 @@ from coord.workers import (
 )
 from coord.workers.child import spawned_jobs
 from coord.workers.jobs.operations import cancellation, fan_outs
-from coord.workers.steward import families
+from coord.workers.jobs.queries import descendants, newest
+from coord.workers.steward import families, family_stops
 
 pytestmark = pytest.mark.quick
 app = App(strict=True)
@@ -265,6 +267,68 @@ def test_the_steward_stops_the_jobs_for_a_role_that_may_not(monkeypatch):
         kit.advance(minutes=1)
         assert str(handle.descendants()) == "1 of 10 done, 9 stopped"
         assert kit.client.get(b"coord/cancel/", prefix=True).count == 0
+
+
+@app.job(queue="accounts", tags="customer:{customer}")
+async def bill(customer: str) -> None:
+    sent[customer] += 1
+
+
+@app.job
+async def bill_all(ctx: Context, customers: str) -> None:
+    ctx.spawn(map(bill.call, customers))
+
+
+def test_each_job_of_a_fan_out_is_found_by_its_own_tag(monkeypatch):
+    monkeypatch.setattr(newest, "FIRST_READ", 4)  # a shorter queue is read without the index
+    with Kit(app) as kit:
+        app.jobs.pause("accounts")
+        handle = bill_all.enqueue("aabc" + "a" * 36)
+        kit.run()
+        assert len(app.jobs.cancel_tagged("customer:b")) == 1
+        app.jobs.resume("accounts")
+        kit.run()
+        assert sent == {"a": 38, "c": 1}
+        assert str(handle.descendants()) == "39 of 40 done, 1 cancelled"
+
+
+def test_a_role_that_may_not_count_is_told_so(monkeypatch):
+    async def refuse(*_, **__):
+        raise Refused("permission denied", ErrorCode.PERMISSION_DENIED)
+
+    monkeypatch.setattr(descendants, "count_family", refuse)
+    with Kit(app) as kit:
+        handle = mailing.enqueue(0, 1)
+        kit.run()
+        with pytest.raises(Refused, match="permission denied"):
+            handle.descendants()
+        assert handle.progress() is None
+        assert app.progress(handle.id) == {"state": "done", "done": 0, "total": 0}
+
+
+@app.job(result_ttl="1h")
+async def poll(ctx: Context) -> None:
+    ctx.spawn(poll.options(delay="6h").call())
+
+
+def test_a_slow_endless_chain_leaves_no_growing_number_of_records():
+    with Kit(app) as kit:
+        poll.enqueue()
+        kit.advance(days=3, hours=1)
+        assert kit.client.get(b"coord/group/@spawned/added/", prefix=True).count <= 2
+
+
+def test_stopping_many_families_reads_each_of_them_once(monkeypatch):
+    sweep = AsyncMock(wraps=family_stops._sweep)
+    monkeypatch.setattr(family_stops, "_sweep", sweep)
+    with Kit(app) as kit:
+        app.jobs.pause("accounts")
+        handles = [bill_all.options(tags="billing").enqueue("a") for _ in range(10)]
+        kit.run()
+        app.jobs.cancel_tagged("billing")
+        kit.run()
+        assert [handle.descendants().stopped for handle in handles] == [1] * 10
+        assert sweep.await_count == 10
 
 
 def test_the_steward_repairs_an_entry_that_a_role_could_not_update():
