@@ -498,7 +498,8 @@ class Producer(AppBase):
 
         Use this for a status page, after checking that the job belongs to the user. The state is
         "waiting", "running", "done", "dead", "cancelled" or "expired". A durable function that
-        has reported no progress itself shows how many of its children have ended.
+        has reported no progress itself shows how many of its children have succeeded, and so does a
+        job that has spawned others. `descendants` then has their counts.
 
         You can also pass the ID of an outbox row or of a Django task. A committed row that has not
         been relayed yet is "waiting", provided that the outbox has a `database`.
