@@ -18,7 +18,7 @@ from coord.workers.app.base import _is_django_testing
 from coord.workers.app.registry import Registry
 from coord.workers.errors import BadArguments
 from coord.workers.functions.call import Call
-from coord.workers.functions.context import Context, NoRetry, refuse_in_body
+from coord.workers.functions.context import Context, NoRetry, Skip, refuse_in_body
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hints import signature_of
 from coord.workers.jobs.calls.option_types import OptionChanges
@@ -213,7 +213,11 @@ class BuildJob[**P = ...](JobType[P, int | None]):
             BuildAttempt.begin(self._versions(app.wait(app.store()), build), context)
         )
         with scratch_folder() as folder:
-            result = self.function(context, folder, *args, **kwargs)
+            try:
+                result = self.function(context, folder, *args, **kwargs)
+            except Skip:
+                app.wait(attempt.skip())
+                raise
             if not isinstance(result, os.PathLike):
                 kind = type(result).__name__
                 raise NoRetry(f"{self.name} returned {kind}; return the Path of a file or folder")

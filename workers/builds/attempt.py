@@ -22,6 +22,7 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.builds.job_versions import ElectedAttempt, JobVersions
 from coord.workers.functions.context import Context, Linked, NoRetry, Skip, Snooze
 from coord.workers.jobs.job import JobId, enqueued_revision
+from coord.workers.jobs.operations.ownership import last_call
 
 AGAIN_S = 2
 _DELETED = "the build was deleted after this rebuild was requested"
@@ -52,15 +53,18 @@ class BuildAttempt:
         # In this order, a rollback or deletion is either seen now or fails the publication.
         newest_at_start = await until_answered(versions.newest)
         if await until_answered(partial(_is_requested_before, DELETED, versions, context)):
-            resign = [ops.delete(versions.builder_key)]  # or the build would be listed again
-            is_builder = [ops.modified(versions.builder_key, "==", token)]
-            await until_answered(partial(versions.client.txn, is_builder, resign))
+            await _resign(versions, token)
             raise Skip(_DELETED)
         if await until_answered(partial(_is_requested_before, ROLLBACK, versions, context)):
             raise Skip(_ROLLED_BACK)
         await versions.tidy(token)
         await versions.check_blobs(newest_at_start)
         return cls(versions, guards, token, newest_at_start, versions.timer.now_unix_ms())
+
+    async def skip(self) -> None:
+        """End an attempt whose function has raised `Skip`. It does not create the build."""
+        if self._before.found is None:
+            await _resign(self._versions, self._token)
 
     async def publish(self, result: Path) -> int:
         """Publish the attempt's result, and return the new version number.
@@ -117,6 +121,13 @@ async def _elect(versions: JobVersions, attempt: ElectedAttempt) -> tuple[tuple[
     return (has_claim, ops.modified(key, "==", reply.revision), is_not_cancelled), reply.revision
 
 
+async def _resign(versions: JobVersions, token: int) -> None:
+    """Delete an attempt's key `builder`, which is enough for the build to be listed."""
+    is_builder = [ops.modified(versions.builder_key, "==", token)]
+    resign = [ops.delete(versions.builder_key)]
+    await until_answered(partial(versions.client.txn, is_builder, resign))
+
+
 async def _is_requested_before(event_key: bytes, versions: JobVersions, context: Context) -> bool:
     """Return whether the running job was last requested before a key of the build was written."""
     event = only(await versions.client.get(versions.prefix + event_key))
@@ -124,8 +135,7 @@ async def _is_requested_before(event_key: bytes, versions: JobVersions, context:
         return False
     requested_revision = enqueued_revision(JobId.parse(context.id).item.encode())
     if unique_key := context.job.unique:
-        # A call that joins a waiting job rewrites this entry.
         entry_key = versions.jobs.places.unique(unique_key) + context._stored_id.encode()
         if unique_kv := only(await versions.client.get(entry_key)):
-            requested_revision = unique_kv.mod_revision
+            requested_revision = last_call(unique_kv)
     return requested_revision < event.mod_revision

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from coord.errors import Misuse, Refused
 from coord.recipes import Contended, StorageUnavailable
-from coord.workers import App, BadArguments, Context, JobFailed, Kit, NoRetry
+from coord.workers import App, BadArguments, Context, Flow, JobFailed, Kit, NoRetry, Skip
 from coord.workers.builds import actions as build_actions
 from coord.workers.builds.names import BuildName
 from coord.workers.builds.reports import build_findings, read_builds
@@ -52,8 +52,13 @@ class Site:
                 self.during.pop(0)()
             return folder
 
+        @self.app.job(queue="sync", tags="{customer}")
+        def sync(flow: Flow, customer: str) -> None:
+            index.enqueue(customer).result()
+
         index._test_blobs = index._blobs
         self.index = index
+        self.sync = sync
 
     def call(self, request):
         return self.app.wait(request(self.app.wait(self.app.store())))
@@ -235,6 +240,39 @@ def test_a_deletion_cancels_earlier_requests(site, state):
     site.kit.advance(minutes=1)
     assert list(site.keys()) == ["index:customer=ann/result/deleted"]
     assert (site.versions(), os.listdir(site.blobs)) == ({}, ["coord-values"])
+
+
+@pytest.mark.parametrize("caller", ["cancelled function", "schedule", "second run"])
+def test_a_deleted_build_does_not_return_through_an_earlier_caller(site, caller):
+    site.app.jobs.pause("default")
+    if caller == "schedule":
+        site.app.schedule("nightly", "1 12 * * *", site.index.call("ann"))
+        site.kit.advance(minutes=2)
+    if caller == "cancelled function":
+        site.sync.enqueue("ann")
+        site.sync.options(tags=[]).enqueue("ann")
+        site.kit.run()
+        site.app.jobs.cancel_tagged("ann")
+    if caller == "second run":
+        site.index.enqueue("ann")
+        site.during.append(lambda: (site.index.enqueue("ann"), site.index.delete("ann")))
+    else:
+        site.index.delete("ann")
+    site.kit.run()
+    site.app.jobs.resume("default")
+    site.kit.advance(minutes=1)
+    assert list(site.keys()) == ["index:customer=ann/result/deleted"]
+
+
+def test_a_deleted_build_is_not_listed_again_if_its_function_skips_a_later_request(site):
+    def skip():
+        raise Skip("there is no such customer")
+
+    site.publish("ann")
+    site.index.delete("ann")
+    site.during.append(skip)
+    assert site.publish("ann") == [None]
+    assert (list(site.keys()), site.findings()) == (["index:customer=ann/result/deleted"], [])
 
 
 def test_a_request_after_a_deletion_is_not_lost_in_an_earlier_job(site):
