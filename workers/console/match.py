@@ -97,6 +97,11 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """Whether the search filters only by queue and state, so the store can count its jobs."""
         return self == Match(self.queue, self.state)
 
+    @property
+    def is_whole_tag(self) -> bool:
+        """Whether it has a tag, and no filter that a job could begin to match as it progresses."""
+        return bool(self.tag) and self == Match(self.queue, name=self.name, tag=self.tag)
+
 
 @frozen
 class _Condition:

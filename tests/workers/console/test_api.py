@@ -1,5 +1,6 @@
 """The JSON API of the console, on a real node."""
 
+from functools import partial
 from typing import Any
 from unittest.mock import ANY
 
@@ -135,6 +136,50 @@ def test_all_jobs_with_a_tag_are_cancelled_page_by_page(browser: Browser) -> Non
     second = browser.post("/api/v1/bulk/jobs/cancel", match={"tag": "acme"}, after=first["after"])
     assert (first["done"], second["done"], second["after"]) == (256, 44, "")
     assert browser.get("/api/v1/bulk/jobs/count?state=ready")["count"] == 1_500
+
+
+def test_tagged_parents_are_cancelled_once_and_before_their_children(browser: Browser) -> None:
+    parent = marked(Job("sync", tags=("acme",), due_unix_ms=1 << 42), Mark(1, 0, 1))
+    enqueue(browser, parent, queue="sync")
+    enqueue(browser, *[Job("send", tags=("acme",))] * 300)
+    cancel = partial(browser.post, "/api/v1/bulk/jobs/cancel", match={"tag": "acme"})
+    pages = [cancel()]
+    assert browser.get("/api/v1/bulk/jobs/count?queue=mail&state=ready")["count"] == 300
+    pages.append(cancel(after=pages[-1]["after"]))
+    pages.append(cancel(after=pages[-1]["after"]))
+    assert ([page["done"] for page in pages], pages[-1]["after"]) == ([1, 256, 44], "")
+
+
+@pytest.mark.parametrize("is_approved", [False, True])
+def test_a_tag_is_cancelled_although_its_jobs_have_progressed(
+    browser: Browser, is_approved: bool
+) -> None:
+    jobs = browser.jobs
+    send = Job("send", tags=("acme",))
+    parent = marked(Job("sync", tags=("acme",), due_unix_ms=1 << 42), Mark(1, 0, 1))
+    (parent_id,) = enqueue(browser, parent, queue="sync")
+    wait = encode_record(Record(Kind.SIGNAL, Status.WAITING, 1, awaited_type="bool"))
+    wait_key = jobs.places.flows + f"{parent_id}/record/0/@wait.approved#1".encode()
+    browser.call(lambda: jobs.client.put(wait_key, wait))
+    enqueue(browser, send)
+    plan = browser.post("/api/v1/bulk/jobs/cancel?preview=true", match={"tag": "acme"})
+
+    async def start_one() -> None:
+        lease = await jobs.client.grant(ttl=60)
+        await HandWorker(jobs.client, lease.lease, jobs.places).take("mail", 1)
+
+    browser.call(start_one)
+    enqueue(browser, send)
+    name = "approved" if is_approved else "other"
+    browser.post(f"/api/v1/jobs/{parent_id}/signals", name=name, value=True)
+    browser.post(f"/api/v1/jobs/{parent_id}/wake")
+    path = f"/api/v1/bulk/jobs/cancel?expect={plan['token']}"
+    page = browser.post(path, match={"tag": "acme"})
+    done = page["done"]
+    if page["after"]:
+        done += browser.post(path, match={"tag": "acme"}, after=page["after"])["done"]
+    assert done == (1 if is_approved else 2)
+    assert browser.get("/api/v1/bulk/jobs/count?queue=mail&state=ready")["count"] == 1
 
 
 def test_errors_say_what_is_wrong(browser: Browser) -> None:

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
+from functools import partial
 from typing import Annotated, Any, Literal, NotRequired, cast, get_args
 
 import msgspec
@@ -25,6 +26,7 @@ from coord.workers.actions.plan import Change, Plan
 from coord.workers.child_protocol import SNOOZE_LOG_CHARS_MAX
 from coord.workers.console.api.flows import read_journal_json
 from coord.workers.console.api.job_results import Id, JobState
+from coord.workers.console.api.tag_cancellation import TagCancellation, was_counted
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.match import JobFilter, Match
 from coord.workers.console.operation import After, Body, Done, JsonObject, Operation, operation
@@ -55,7 +57,6 @@ from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.operations.purge import CHUNK_JOBS, must_end_newest_first
-from coord.workers.jobs.operations.tag_cancellation import can_be_cancelled
 from coord.workers.jobs.queries.descendants import as_report, count_spawned, has_work_to_stop
 from coord.workers.jobs.queries.error_details import is_waiting_for_retry, message_of
 from coord.workers.jobs.queries.listing import Page
@@ -432,7 +433,7 @@ def _define_bulk_operation(verb: Action) -> Operation:
             wanted = await make_filter(request, body.match)
             page = await _find_jobs_to_change(console, wanted, verb, body.after)
             revision = plan.revision if plan else 0
-            ids = [job.id for job in await action.keep_counted(job_space, page.jobs, revision)]
+            ids = [job.id for job in await _keep_counted(job_space, action, wanted, page, revision)]
             after = page.after
         elif plan:
             ids = plan.prepared.ids
@@ -464,8 +465,11 @@ async def _plan_for_match(request: Request, action: JobAction, match: Match, rev
     wanted = await make_filter(request, match)
 
     async def find_page(after: str, until_revision: int) -> tuple[Sequence[JobStatus], str]:
-        page = await _search_for_action(console, wanted, action.verb, COUNT_JOBS, after)
-        return await action.keep_counted(job_space, page.jobs, until_revision), page.after
+        if action.verb == "cancel" and match.tag:
+            page = await _cancel_by_tag(console, wanted).find_newest(COUNT_JOBS, after)
+        else:
+            page = await _search(console, wanted, APPLIES[action.verb], COUNT_JOBS, after)
+        return await _keep_counted(job_space, action, wanted, page, until_revision), page.after
 
     def describe_match(status: JobStatus) -> str:
         text = ", ".join(wanted.find_matched_values(status))
@@ -497,9 +501,11 @@ async def _find_jobs_to_change(
 
     For a cancel or delete, the jobs selected by `must_end_newest_first` come first, newest first.
     """
+    if action == "cancel" and wanted.match.tag:
+        return await _cancel_by_tag(console, wanted).find_page(ACT_JOBS, after)
     # A search by tag is newest first anyway. Only cursors from `search` contain "/".
     if action not in _ACTIONS_THAT_END_JOBS or wanted.match.tag or "/" in after:
-        return await _search_for_action(console, wanted, action, ACT_JOBS, after)
+        return await _search(console, wanted, APPLIES[action], ACT_JOBS, after)
     match = wanted.match
     leading_page = await search_newest(
         job_space=console.jobs.job_space,
@@ -523,17 +529,19 @@ async def _find_jobs_to_change(
     )
 
 
-async def _search_for_action(
-    console: Console, wanted: JobFilter, action: Action, limit: int, after: str
-) -> Page:
-    """Like `_search`. Cancelling by tag also stops the jobs that finished jobs have started."""
-    if action != "cancel" or not wanted.match.tag:
-        return await _search(console, wanted, APPLIES[action], limit, after)
-    page = await _search(console, wanted, frozenset(State), limit, after)
-    jobs = [
-        status for status in page.jobs if await can_be_cancelled(console.jobs.job_space, status)
-    ]
-    return Page(tuple(jobs), page.after)
+def _cancel_by_tag(console: Console, wanted: JobFilter) -> TagCancellation:
+    """It searches all states, because the jobs that a finished job has started are stopped too."""
+    search_all = partial(_search, console, wanted, frozenset(State))
+    return TagCancellation(console.jobs.job_space, search_all)
+
+
+async def _keep_counted(
+    job_space: JobSpace, action: JobAction, wanted: JobFilter, page: Page, revision: int
+) -> Sequence[JobStatus]:
+    """Return the jobs of a page that a plan has counted at `revision`; all without a revision."""
+    if revision and action.verb == "cancel" and wanted.match.is_whole_tag:
+        return [job for job in page.jobs if await was_counted(job_space, job, revision)]
+    return await action.keep_counted(job_space, page.jobs, revision)
 
 
 async def change_jobs(
