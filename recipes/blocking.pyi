@@ -146,8 +146,8 @@ class BuildView(View):
     @property
     def error(self) -> CoordError | None:
         """Why `current` is missing or may be out of date, or None."""
-    def wait(self) -> Built:
-        """Return `current` as soon as there is one. Errors as for `until`."""
+    def wait(self, *, timeout: Duration | None = ...) -> Built:
+        """Return `current` as soon as there is one."""
     def change(self) -> Built:
         """Return `current` once it exists and differs from what the previous call returned."""
 

@@ -25,6 +25,7 @@ from contextlib import suppress
 from pathlib import Path
 from weakref import WeakValueDictionary
 
+from coord.aliases import Duration, to_seconds
 from coord.client.concurrency.tasks import first_of, unless
 from coord.client.ops import Text
 from coord.durations import span_text
@@ -130,10 +131,18 @@ class BuildView(View):
             return Unavailable(why)
         return error
 
-    async def wait(self) -> Built:
-        """Return `current` as soon as there is one. Errors as for `until`."""
-        await self.until(lambda: self._current is not None)
-        assert self._current is not None
+    async def wait(self, *, timeout: Duration | None = None) -> Built:
+        """Return `current` as soon as there is one.
+
+        Raises:
+            TimeoutError: there is none after `timeout`. The view continues to wait for a version.
+            Misuse, Unavailable: as for `until`.
+        """
+        await self._until_or_after(
+            lambda: self._current is not None, to_seconds("timeout", timeout)
+        )
+        if self._current is None:
+            raise TimeoutError(f"{self._label} has no version: {self.error}")
         return self._current
 
     async def change(self) -> Built:
@@ -310,7 +319,7 @@ class BuildView(View):
         )
         self._overtaken += not self._is_withdrawn(publication)
 
-    async def _until_or_after(self, holds: Callable[[], bool], timeout_s: float) -> None:
+    async def _until_or_after(self, holds: Callable[[], bool], timeout_s: float | None) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self.until(holds)

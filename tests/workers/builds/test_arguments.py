@@ -275,6 +275,17 @@ def test_a_deleted_build_is_not_listed_again_if_its_function_skips_a_later_reque
     assert (list(site.keys()), site.findings()) == (["index:customer=ann/result/deleted"], [])
 
 
+def test_a_request_handler_need_not_wait_for_a_deleted_build(site):
+    site.publish("ann")
+    site.index.delete("ann")
+    with site.follow("ann") as view:
+        view.until(lambda: "was deleted" in str(view.error))
+        with pytest.raises(TimeoutError, match="has no version: the build was deleted"):
+            view.wait(timeout=0.01)
+        site.publish("ann")
+        assert view.wait(timeout=TIMEOUT_S).loaded == "ann 2"
+
+
 def test_a_request_after_a_deletion_is_not_lost_in_an_earlier_job(site):
     earlier = site.index.enqueue("ann")
     site.index.delete("ann")
