@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from functools import partial
+from itertools import cycle
 from unittest.mock import AsyncMock, patch
 
 import msgspec
@@ -32,9 +33,10 @@ pytestmark = pytest.mark.integration
 
 SPACE = b"shop/"
 SHOP = """
-from coord.workers import App, Backoff
+from coord.workers import App, Backoff, Limit
 
 app = App(space="shop/")
+app.declare_limit("queue.indexes", Limit(fair=True))
 
 @app.job(queue="default", max_attempts=1)
 def add(a: int, b: int) -> int:
@@ -51,6 +53,11 @@ def fail_slowly() -> None:
 @app.build(blobs="unused")
 def index(ctx, folder):
     (folder / "file").write_text(ctx.id)
+    return folder
+
+@app.build(blobs="unused", queue="indexes", limits="customer.{customer}", tags="{customer}")
+def own_index(ctx, folder, customer: str):
+    (folder / "file").write_text(customer)
     return folder
 """
 KINDS = ("worker", "enqueuer", "operator", "viewer")
@@ -347,3 +354,26 @@ def test_an_enqueuer_follows_a_build_and_only_an_operator_rolls_it_back(run, clu
         assert run("operator", rollback).exit_code == 0
         asyncio.run(serve())
     assert servers() == []
+
+
+def test_the_roles_suffice_for_a_customers_build_with_turns_and_tags(run, cluster, tmp_path):
+    def compute(ctx, folder, customer: str):
+        raise NotImplementedError  # only the worker computes it
+
+    with App(cluster.endpoints, space=SPACE, user="enqueuer", password="enqueuer") as app:
+        options = {"queue": "indexes", "limits": "customer.{customer}", "tags": "{customer}"}
+        index = app.build(blobs="unused", name="own_index", **options)(compute)
+        until(lambda: "fair" in run("viewer", "limit list --space shop/").output)
+        requests = [index.enqueue(customer) for customer in ("a/b", "c", "d", "e", "f")]
+        assert [request.result(timeout=TIMEOUT_S) for request in requests] == [1] * 5
+        delayed = index.options(delay="1h").enqueue("a/b")
+        assert [*app.jobs.cancel_tagged("a/b")] == [delayed.id]
+        with index.follow("a/b", into=tmp_path) as view:
+            assert (view.wait().path / "file").read_text() == "a/b"
+            with pytest.raises(Refused, match="permission denied"):
+                index.delete("a/b")
+            for user, customer in zip(cycle(("worker", "operator")), ("a/b", *"cdef")):
+                delete = f"build delete own_index:customer={customer} --yes --space shop/"
+                assert (result := run(user, delete)).exit_code == 0, result.output
+            until(lambda: view.current is None)
+    until(lambda: "own_index" not in run("viewer", "build list --space shop/").output)
