@@ -77,3 +77,11 @@ def test_the_test_of_the_async_application_passes(start, tmp_path):
     code = start("-m", "pytest", "-q", cwd=folder, PYTEST_ADDOPTS="").wait(300)
     assert (code, "1 passed" in (log := (tmp_path / "log").read_text())) == (0, True), log
     assert not (folder / "documents.db").exists()
+
+
+@pytest.mark.long
+def test_the_tests_of_the_search_for_many_customers_pass(start, tmp_path):
+    shutil.copytree(EXAMPLES / "customer_search", folder := tmp_path / "search")
+    code = start("-m", "pytest", "-q", cwd=folder, PYTEST_ADDOPTS="").wait(300)
+    assert (code, "2 passed" in (log := (tmp_path / "log").read_text())) == (0, True), log
+    assert not (folder / "search.db").exists()
