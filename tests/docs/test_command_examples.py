@@ -178,6 +178,20 @@ def test_examples_run_on_an_encrypted_application(line, shop, shell, monkeypatch
         assert "Jobs sealed: 1" in shell(line)
 
 
+@examples("job continue")
+def test_examples_run_on_a_stopped_mailing(line, kit, shop, shell):
+    @shop.app.job
+    def mailing(ctx: Context) -> None:
+        ctx.spawn(shop.broken.call())
+        ctx.spawn(shop.publish.options(queue="paused").call())
+
+    shell("job submit publish --queue paused", "queue pause paused")
+    handle = mailing.enqueue()
+    kit.run()
+    handle.cancel()
+    assert shell(line, job=handle.id)
+
+
 @examples("job|queue|limit|quota|activity|pipeline explain")
 def test_examples_run_on_a_waiting_job(line, kit, shell):
     submit = "job submit send to=ann --queue mail"

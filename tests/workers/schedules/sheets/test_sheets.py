@@ -118,8 +118,8 @@ def test_a_file_means_the_same_however_a_spreadsheet_has_saved_it(kit, encoding,
     [
         (b"PK\x03\x04", "workbook"),
         (b"title,job\n", "heading 'name'"),
-        (b"name,text\n", "args.text for an argument"),
-        (b"name,titlle\n", "write title"),
+        (b"name,text\n", "no function is chosen"),
+        (b"name,titlle\n", "write title, or args.titlle for an argument"),
         (b"name,time,Time\n", "twice"),
         (b'name,title\na,"open\nb,c\n', "row 2: its quotation marks"),
         pytest.param(
