@@ -199,6 +199,14 @@ RUNS = (
         "100 coord # # # # # # 100 celery #", needs=(*CELERY, "import redis", "redis-server"),
     ),
     Run("jobs.families --pairs 0 --spawns 0 --chain 5", "chain 5 # # # #"),
+    Run(
+        "jobs.turns --port PORT --backlog 5000 --small-jobs 2 --slots 1 --job-ms 5 --seconds 0.3",
+        "10 customers: .* 1000 customers: ",
+    ),
+    Run(
+        "recipes.idle_builds --builds 2 --followed 2 --seconds 1 --base-port PORT",
+        "1 build, per s.* 2 builds, per s.* one read of all",
+    ),
     Run("jobs.fan_outs --jobs 1000", "1000 spawn # .* 1000 enqueue_many #"),
     Run("jobs.job_results --jobs 10 --base-port PORT", "results /s 10 # # #"),
     Run("jobs.large_calls --objects 3 --rounds 1", "dataclasses: # ms"),
