@@ -234,6 +234,24 @@ class ScheduleLog:
             return "" if stay is None else "running"
         return "failed" if stay.state is None or stay.state is State.DEAD else stay.state.value
 
+    def _state_with_spawn(self, run: _Run, revision: int) -> str:
+        """Like `_state`, but a run is done only if the job that its job has spawned is done too."""
+        state = self._state(run, revision)
+        if state != "done" or not isinstance(run.id, JobId):
+            return state
+        record = self._record
+        labels = {start.spawned for start in record.starts if start.job == run.id}
+        for trace in record.history.accepted:
+            label = trace.first.label
+            stay = trace.at(revision)
+            if label not in labels or record.requests[label].delay_ms or stay is None:
+                continue
+            if stay.is_open:
+                return "sending"
+            if stay.state is not State.DONE:
+                return "stopped" if stay.state is State.CANCELLED else "partly_failed"
+        return state
+
     def _jobs(self, run: _Run) -> list[JobTrace]:
         groups = group_of(run.id, "")
         traces = self._record.history.accepted
@@ -252,7 +270,8 @@ class ScheduleLog:
             for other_run in self._runs
             if other_run.id == run.id and other_run.number > run.number
         )
-        if outcome.state != (state := self._state(run, next(later, self._revision + 1) - 1)):
+        revision = next(later, self._revision + 1) - 1
+        if outcome.state != (state := self._state_with_spawn(run, revision)):
             raise Violation(f"{run} is {state}, and its history says {outcome}")
         # A repair continues a pipeline under a new number; its earlier jobs keep the old one.
         own = {
