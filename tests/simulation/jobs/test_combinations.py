@@ -77,7 +77,7 @@ def test_rare_outcomes_that_are_right_pass_the_checks(seed: int) -> None:
     [
         5039,  # a parked debounced job is replaced twice, behind a durable function
         5062,  # it is replaced by a call with other limits, and keeps its ID
-        5091,  # the job of a stage needs the unique key of a job behind it in its order key's line
+        5091,  # the job of a stage needs the unique key of a function whose child is behind it
     ],
 )
 def test_jobs_with_contested_keys_do_not_get_stuck(seed: int) -> None:

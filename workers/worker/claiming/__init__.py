@@ -8,6 +8,7 @@ circuit_breaker         keeps a worker on which a function fails from taking all
 run_periods             adds the period to jobs that are older than their schedule's `covers`
 scheduled_retries       stops or postpones a retry because of its schedule or a later run
 scheduled_keys          lets the job of a schedule or stage hold its function's unique key
+blocked_jobs            tells whether the holder of such a key waits for the job's order key
 kept_slots              keeps a slot under a limit for the job that follows
 reclaim, losses         claim the jobs of a lost lease again; what is known about lost workers
 """

@@ -14,8 +14,8 @@ borrows the key from a newer holder that is waiting. That holder gets the header
 in turn. So every lasting wait is for an older job, as with order keys, and no cycle lasts. If
 the holder is under way, the job leaves a request, for which the steward delays the next spawn.
 
-A job does not wait for a holder with its own order key, because that holder waits for it. It runs
-without the unique key then, and the order key keeps the two apart.
+A job does not wait for a holder that waits for its order key, directly or through other jobs; see
+`blocked_jobs`. It runs without the unique key then, and the order key keeps the two apart.
 
 A job that has to wait checks the key again later, and comes under a limit of one job per key. The
 steward then admits the scheduled jobs of that key in turn, so their delays do not add up.
@@ -56,6 +56,7 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import inherit_run
 from coord.workers.jobs.states import ENDED
+from coord.workers.worker.claiming.blocked_jobs import BlockedJobs
 from coord.workers.worker.held_job import Defer, HeldJob
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker.session_context import SessionContext
@@ -205,10 +206,9 @@ async def _blocks_holder(context: SessionContext, prefix: bytes, job: Job) -> bo
     with if_permitted():
         entries = (await context.client.get(prefix, prefix=True)).kvs
         holders = [await find(context.job_space, key_holder(prefix, kv)) for kv in entries]
-        jobs = [
-            holder.job for holder in holders if holder and holder.job and holder.state not in ENDED
-        ]
-        return bool(jobs) and all(order_limit(other) == limit for other in jobs)
+        unfinished = [holder for holder in holders if holder and holder.state not in ENDED]
+        blocked = BlockedJobs(context.job_space, limit)
+        return bool(unfinished) and all([await blocked.includes(holder) for holder in unfinished])
     return False
 
 

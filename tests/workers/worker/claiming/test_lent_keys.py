@@ -131,3 +131,38 @@ def test_a_durable_borrower_can_wait_for_the_holder(priority):
         app.jobs.resume("default")
         kit.advance(minutes=8)
     assert results == ["synced"]
+
+
+@pytest.mark.parametrize("holder", ["function", "job behind the function"])
+@pytest.mark.parametrize("child_order", ["ann", "bob"])
+def test_a_job_passes_a_holder_only_if_that_waits_for_its_order_key(holder, child_order):
+    app = App()
+    calls = []
+
+    @app.job(unique=Unique(key="sales", scope="space"))
+    def sync(caller: str) -> None:
+        calls.append(caller)
+
+    @app.job
+    def child() -> None:
+        calls.append("child")
+
+    key = Unique(key="sales", scope="space") if holder == "function" else None
+
+    @app.job(unique=key, order=Order("eve"))
+    def parent(flow: Flow) -> None:
+        flow.sleep(5)
+        child.options(order=Order(child_order), delay=5).enqueue().result()
+        flow.step(calls.append, "parent")
+
+    builder = PipelineBuilder("nightly")
+    builder.stage(sync.options(order=Order("ann", on_dead="skip")))("stage")
+    others = ["child", "parent"]
+    with Kit(app, check_flows=False) as kit:
+        parent.enqueue()
+        if key is None:
+            sync.options(order=Order("eve")).enqueue("holder")
+            others.append("holder")
+        app.pipelines.start(builder.build())
+        kit.advance(seconds=20)
+    assert calls == (["stage", *others] if child_order == "ann" else [*others, "stage"])
