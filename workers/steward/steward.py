@@ -153,14 +153,13 @@ class Steward:
             tenure.job_space.leases.forget()
             try:
                 return await chore.run(tenure)
-            except NotLeader:
+            except* NotLeader:  # a chore with several tasks raises its errors in a group
                 # No restart: the guard of this term can never hold again.
                 await tenure.lost.wait()
-            except CoordError as error:
-                log.warning(
-                    "chore failed", chore=chore.name, error=str(error), pause_ms=backoff.next_ms
-                )
-            except Exception:
+            except* CoordError as errors:
+                error = str(errors.exceptions[0])
+                log.warning("chore failed", chore=chore.name, error=error, pause_ms=backoff.next_ms)
+            except* Exception:
                 log.exception("chore failed", chore=chore.name, pause_ms=backoff.next_ms)
             await backoff.wait()
 
