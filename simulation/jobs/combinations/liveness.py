@@ -239,13 +239,21 @@ class Rest:
         takes_key_late = request.way in (EnqueueMethod.SCHEDULE, EnqueueMethod.STAGE)
         if not (takes_key_late and request.declared_key):
             return False
-        stays = (other.last for other in self._history.traces.values())
-        return any(
-            other.unique_key == request.declared_key
-            # To wait for a job with the same order key would be a deadlock.
-            and not (request.order_key and other.order_key == request.order_key)
-            for other in (requests[stay.label] for stay in stays if stay.is_open)
-        )
+        for other in self._history.traces.values():
+            holder = requests[other.last.label]
+            # The durable function of a schedule or a stage keeps its key once it has started.
+            key = holder.declared_key if other.last.job._declared_key else holder.unique_key
+            if other is not trace and other.last.is_open and key == request.declared_key:
+                return not self._needs_order_key(other, request.order_key)  # or it is a deadlock
+        return False
+
+    def _needs_order_key(self, trace: JobTrace, order_key: str) -> bool:
+        """Tell whether an unfinished job has an order key, or waits for a child that has it."""
+        starts = [start for start in self._record.starts if start.job == trace.id]
+        awaits = (starts[-1].awaits or ()) if starts else ()
+        stays = (self._history.traces[job_id].last for job_id in (trace.id, *awaits))
+        requests = (self._record.requests[stay.label] for stay in stays if stay.is_open)
+        return bool(order_key) and any(request.order_key == order_key for request in requests)
 
     def _awaits_cancelled_child(self, trace: JobTrace) -> bool:
         """Tell whether the undos of a durable function wait for those of a child."""

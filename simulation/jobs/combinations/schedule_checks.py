@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from attrs import frozen
 
 from coord.protocol.model import Event, EventKind
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import RunOutcome, run_of
 from coord.workers.jobs.states import State
@@ -248,8 +249,14 @@ class ScheduleLog:
                 continue
             if stay.is_open:
                 return "sending"
+            if stay.state is State.CANCELLED and stay.ending:
+                if stay.job.is_durable:  # it has undone its work, and cannot be continued
+                    continue
+                if not stay.ending.started_unix_ms:
+                    is_stopped = stay.ending.cause_code == cause_codes.RUN_STOPPED
+                    return "stopped" if is_stopped else state
             if stay.state is not State.DONE:
-                return "stopped" if stay.state is State.CANCELLED else "partly_failed"
+                return "partly_failed"
         return state
 
     def _jobs(self, run: _Run) -> list[JobTrace]:

@@ -49,6 +49,8 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
         5131,  # the job of a stage waits for the key of a job behind a closed gate
         710132,  # a function waits for the replacement of its debounced child
         710289,  # a cancellation follows a debounced job to its replacement
+        881024,  # a scheduled function keeps its key while it waits for a signal
+        881032,  # a task of a chore gets no answer from the cluster
         57901063,
         319046234,
         320310136,
