@@ -350,7 +350,8 @@ class ScheduleLog:
             if run.first_due_unix_ms <= deadline.due_unix_ms <= run.due_unix_ms
         ]
         if is_reported:
-            done = [run for run in own if self._state(run, before) == "done"]
+            state = self._state_with_spawn if deadline.kind == "finish_by" else self._state
+            done = [run for run in own if state(run, before) == "done"]
             if any(deadline.kind == "finish_by" or self._may_meet(run, deadline) for run in done):
                 raise Violation(f"{deadline} was met by one of {own}, and is reported")
             self._late += own or self._blocking()
@@ -359,6 +360,6 @@ class ScheduleLog:
 
     def _may_meet(self, run: _Run, deadline: Deadline) -> bool:
         if deadline.kind == "finish_by":
-            return self._state(run, self._revision) == "done"
+            return self._state_with_spawn(run, self._revision) == "done"
         claims = (*trace.entries(State.RUNNING) for trace in self._jobs(run))
         return any(stay.revision <= self._revision for stay in claims)
