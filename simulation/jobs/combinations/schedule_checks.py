@@ -243,9 +243,10 @@ class ScheduleLog:
         record = self._record
         labels = {start.spawned for start in record.starts if start.job == run.id}
         for trace in record.history.accepted:
-            label = trace.first.label
+            # A debounced spawn can replace the arguments of an older job.
+            label = next((stay.label for stay in trace.stays if stay.label in labels), "")
             stay = trace.at(revision)
-            if label not in labels or record.requests[label].delay_ms or stay is None:
+            if not label or record.requests[label].delay_ms or stay is None:
                 continue
             if stay.is_open:
                 return "sending"
