@@ -10,6 +10,8 @@ chord/GROUP/part/INDEX-TASK (results), and, after the chord has ended, chord/GRO
 
 A chord must not expire while its tasks keep ending. So chord/GROUP/renewed expires long before the
 other keys, and the task that finds it missing renews them.
+
+An abandoned chord is kept for about five times `result_chord_expires`.
 """
 
 import logging

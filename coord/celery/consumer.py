@@ -8,6 +8,8 @@ the messages to their queues.
 One task for each queue claims as many messages as there is room for. If the queue is empty, the
 same transaction declares the connection idle, so that publishers deliver to it. The task then
 watches the queue, because messages can also return to it.
+
+An expired task stays in its queue until a worker discards it, as on Redis, but for a day at most.
 """
 
 import asyncio

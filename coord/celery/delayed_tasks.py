@@ -3,6 +3,9 @@
 Each task is reported by one worker: the oldest one that consumes its queue. The oldest worker of
 all also reports the queues that no worker consumes. Only workers with the same control exchange
 share this work, because only they receive the same commands.
+
+`inspect scheduled` and `query_task` search the next 50,000 delayed tasks, or fewer if they are
+large. An answer that may be incomplete contains `coord-list-cut`.
 """
 
 from collections.abc import Iterable, Sequence

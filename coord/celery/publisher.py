@@ -5,6 +5,8 @@ keys it has seen, and delivers the next message directly to one of these connect
 transaction has the condition that the connection still waits and that the queue is empty. This
 saves the consumer a claim, which is a third of the time until the result. In all other cases, the
 same transaction adds the message to the queue, and its reply names the connections that wait.
+
+A connection that sends to a queue by name, without declaring it, reads its `message_ttl` once.
 """
 
 import time

@@ -7,6 +7,9 @@ to replace it.
 If results and broker use the same keys of the same cluster, one transaction stores the success of a
 task and deletes its message. No crash can come between the two, and the worker need not write an
 acknowledgement.
+
+A task does not wait until `task_track_started` has stored its state, so callers can see `PENDING`
+for a few more milliseconds. `update_state` always waits.
 """
 
 import os

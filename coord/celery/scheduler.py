@@ -6,6 +6,10 @@ The entries of `beat_schedule` become schedules of coord's job framework, named 
 Each beat is also a coord worker. The worker that is elected steward enqueues one job for each due
 time. A beat runs this job: it sends the task, and records that in the same transaction. If a beat
 dies before that, another one runs the job, and the task is still sent once.
+
+A beat removes the schedules of entries that no running beat has. It checks this when it starts, and
+within 30 seconds after another beat has stopped. A killed beat counts as running until its lease
+has expired.
 """
 
 import logging

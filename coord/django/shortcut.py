@@ -7,6 +7,9 @@ read back first. Those of one commit are read and enqueued together.
 A request leaves its rows to the relay if the cluster does not respond within 0.25 s, or if a task
 has a unique key or an order key. The later rows of its transaction then follow through the relay.
 During an outage, only the first request in each process waits for the cluster.
+
+A call that a restricted outbox refuses is made after the commit. It first waits up to 10 s for the
+relay to enqueue the earlier jobs of its transaction.
 """
 
 import asyncio

@@ -4,6 +4,10 @@ Not thread safe, apart from the reserve. Each record is durable when the call re
 OSError other than "no space", the log is unusable and the process must exit without a retry,
 because a failed sync may have dropped the data (ATC'20). On "no space", the partial write is
 removed, the reserve file is deleted, and the write is tried once more.
+
+A disk that has never had 128 MiB free has no reserve file. With a lowered `--disk-reserve-bytes`, a
+fast writer can fill such a disk before writes are rejected. The member then stops until somebody
+frees space and starts it again.
 """
 
 import threading

@@ -5,6 +5,8 @@
 A new folder gets a random member number, which is stored here before it is sent to others. A folder
 that was emptied therefore returns as a new member, and cannot be confused with the one whose
 acknowledgements were lost. The file is written atomically.
+
+Folders of the first release derive their number from the member's name, until they are replaced.
 """
 
 import struct

@@ -6,6 +6,8 @@ u64 segment, u64 sequence, u64 index of the last entry, u32 CRC-32 of the 44 byt
 
 The mark is written after each record is durable, so it is never ahead of the log. It is synced only
 about once a second, and may be behind after a power loss, or after an older version has run.
+
+The mark also stays behind while a disk is too full to create or overwrite its file.
 """
 
 import contextlib

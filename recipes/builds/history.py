@@ -3,6 +3,9 @@
 A build keeps its newest version and four earlier ones, and up to four more while servers use them.
 Withdrawn versions and repeated content do not count towards that limit. If several versions have
 the same content, coord may keep only the latest of their numbers.
+
+If a rollback has skipped the check of a version's data, and that data is lost, servers without a
+local copy try the other kept versions.
 """
 
 from collections.abc import Container

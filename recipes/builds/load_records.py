@@ -6,6 +6,8 @@ Processes that load at the same time have the same round, so killing a whole ser
 
 The version that last loaded on a machine is never skipped. If several processes on a machine are
 already serving, one of them tries a new version before the others.
+
+A process that has no other version tries a skipped one again after a minute.
 """
 
 import atexit

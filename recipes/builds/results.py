@@ -2,6 +2,9 @@
 
 The name of a blob contains the fencing token of the leader that stored it. A leader can therefore
 tell which blobs will never be published: those with a smaller token than its own.
+
+If the folder of the blobs is not prepared, the builder logs a warning while no version exists, and
+fails immediately if the previous result was large.
 """
 
 import asyncio

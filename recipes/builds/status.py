@@ -17,6 +17,9 @@ Ending an attempt needs only deletions, which work even when the cluster is full
 `coord doctor` and the metrics find a build through the key `coord.builds/PREFIX`. This key is
 written by `rebuild()`, by a view that computes or is behind, and by `take_part` when it replaces a
 version. Until the key exists, only the views' `error` tells you that a version is missing.
+
+A computation is stalled once it has run for over a minute, and three times as long as the previous
+one. For the first version, the limit is an hour.
 """
 
 from collections.abc import Mapping

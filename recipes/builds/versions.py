@@ -4,6 +4,16 @@ One transaction writes a version: the key `result`, plus `blob` for a large file
 folder. Before a version is replaced, these keys are copied to `previous/VERSION/`. That takes a
 separate transaction, because two results do not fit into one request. `status.py` describes the
 keys under `result/`, including the Stamp, which lists the withdrawn results.
+
+The keys under a build's prefix:
+
+- `result`: the newest result, or its path or URL if it is large
+- `blob`, `folder`: the name, size and hash of a large file or folder; `folder` is empty if the
+  archive is in `result`
+- `previous/VERSION/`: the same keys for an earlier version, and its time in `stamp`
+- `servers/`, `behind/`: the reports of views; see `server_keys.py`
+- `builder`: the job and claim of the last builder, with `@app.build`
+- `line/`: the election, without workers
 """
 
 import asyncio

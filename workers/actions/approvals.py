@@ -2,6 +2,10 @@
 
 A stop is confirmed although its work has progressed. An approval is the exception: it turns work
 that only waits into work that has effects, such as payments, so the person has to see it first.
+
+A cancellation by tag therefore includes jobs that have progressed since its plan, unless it has
+other filters than the queue or the function. It skips a durable function that was approved
+meanwhile.
 """
 
 from collections.abc import Collection, Iterable

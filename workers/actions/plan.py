@@ -3,6 +3,9 @@
 To confirm, the action is planned again. If the token differs, nothing is changed. Otherwise the
 action's first write carries the plan's conditions, so that of two simultaneous confirmations only
 one succeeds.
+
+Opening a gate for one batch releases the jobs that its plan has counted, unless the gate has
+`admit_late`. "Run now" also runs a job that has only failed again with the same kind of error.
 """
 
 import asyncio

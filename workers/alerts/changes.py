@@ -5,6 +5,14 @@ a receiver that was down gets one message with everything that it has missed.
 
 An open alert is sent again if it has a new kind of error or a higher severity. It is also sent
 again if it affects more work than in its last message, after a pause that doubles each time.
+
+A repair, such as retrying or deleting a dead job, resets the pause to one hour. If lost work grows
+after its acknowledgement, there is no pause. A new kind of error is sent after the usual delay, and
+does not lengthen the pause. A filling disk that becomes full is a new kind too. If an alert has
+more than 50 kinds, only its growth is reported.
+
+A dead durable job that has not run its undos gets its own alert. The alert of a pipeline's failed
+runs keeps the `id` of the first run until all of them are repaired.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

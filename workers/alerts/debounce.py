@@ -2,6 +2,9 @@
 
 Checks are counted instead of time, so a period in which nobody checked proves nothing. If slow
 checks are several intervals apart and agree, each of those intervals counts as a check.
+
+An alert stays open for two days while its failing worker is idle. Stopping a worker or a console
+ends its alerts.
 """
 
 from collections import Counter

@@ -3,6 +3,8 @@
 A few jobs are enqueued *inline*, in the transaction that completes their parent. If they do not fit
 into it, all of them become a *fan-out*: they are compressed in *batches*, and the batches are sent
 to the worker in *pages*. The steward enqueues them after the parent has succeeded.
+
+Beyond 16 MiB, the worker uses a temporary file.
 """
 
 import threading

@@ -3,6 +3,9 @@
 The progress is stored after each page, so that every console can report an action whose console has
 stopped. It is also kept in memory, because a role for some queues may not store it. The activity
 log gets the first page immediately, so that a crash cannot hide who acted, and the rest at the end.
+
+Pages show an action's progress for an hour. They report an unfinished action within a minute, and
+for a week. A role for some queues gets that report only on a page that stayed open.
 """
 
 import asyncio

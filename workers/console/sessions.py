@@ -6,6 +6,9 @@ permissions that it could pass on.
 
 Every console of a cluster accepts a browser's session. Its cookie is a temporary token that is
 bound to a lease. Requests renew that lease, and a logout revokes it.
+
+If the cluster cannot grant a lease at login, the session is valid on one console only, and that
+console logs a warning.
 """
 
 import asyncio

@@ -2,6 +2,9 @@
 
 Such a worker exits before it registers, so it leaves a record instead. There is one record for each
 list of queues. The next worker that starts with those queues deletes it; otherwise it expires.
+
+If the space is not known, the worker uses the default space. It records nothing there if other
+workers are running and its application has never run in that space.
 """
 
 import hashlib

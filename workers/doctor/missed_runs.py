@@ -1,6 +1,10 @@
 """Finds the scheduled runs that did not take place, because they were missed or expired.
 
 A run that fails needs no such search, because its dead job or failed pipeline stays.
+
+Missed and expired runs may be forgotten after a year. With `catch_up="latest"`, any later run
+replaces a missed one. Other expired jobs are reported for two weeks. Once their function has
+succeeded again, a single expiry is only a note, and several are a warning for three days.
 """
 
 from collections.abc import Mapping, Sequence

@@ -2,6 +2,11 @@
 
 Otherwise the function would read the same outcomes, and fail again. A child whose failure the
 function has already handled is not retried, because later records depend on that failure.
+
+A parent that has made a durable call since its child's failure, such as a refund, does not continue
+by itself after the child's retry. It needs `coord job retry` too. Either way, the time limit of its
+wait starts again. The retry of an undone parent's child is refused, unless another function awaits
+it through its unique key, or only its undos remain.
 """
 
 from coord.client import ops

@@ -2,6 +2,8 @@
 
 asyncio's default executor has only a few threads, and also resolves host names. The shared child
 therefore has a separate pool for steps. It grows on demand, and each run has its own share of it.
+
+A run's share is four threads more than there are CPUs, and at most 32.
 """
 
 import asyncio

@@ -6,6 +6,9 @@ cannot tell whether the job has succeeded.
 
 Jobs in a closed queue use no slots or tokens of limits. Jobs with a limit or an order key stay
 parked, so the queue's own gate counts parked jobs as `claimable`.
+
+With `Arrived` and `rearm="empty"`, a batch consists of the jobs that are waiting when the awaited
+job succeeds or, if there are none, the first jobs to arrive. Later jobs wait for the next such job.
 """
 
 from collections.abc import Callable, Sequence

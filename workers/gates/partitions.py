@@ -8,6 +8,12 @@ their successes are not counted, because they would open the gate before the run
 
 A pipeline that you start with `due` or `params` but without a schedule sees the whole of its
 `ctx.run.day`.
+
+An equal data version of a partition still counts as a change in these cases:
+
+- Since the last version, an attempt has failed or was interrupted, a job was cancelled, a job has
+  stated no version, or a backup was restored or copied into the job space.
+- A gate stopped waiting, for example at its deadline, while the job was unfinished.
 """
 
 from collections import Counter

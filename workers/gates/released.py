@@ -26,6 +26,9 @@ Returned jobs:
   for it.
 - Returned jobs, and jobs behind a dead one, do not count for `QueueSize` and `Waited` of the next
   batch.
+
+A debounced call that merges with a waiting member still changes that member's arguments. With
+`hold_returned`, a job without limits still passes if its worker did not know its function.
 """
 
 import itertools

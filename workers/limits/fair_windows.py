@@ -4,7 +4,8 @@ Lanes take turns only while their jobs are parked. So the window has one job for
 serves the queue, and a small stock of ready jobs, which keeps the slots busy while the steward
 admits more. The stock is half a job for each slot, because a new job can wait for two stocks; see
 `fair_turns`. For batches it is a whole batch for each slot, so that none starts half full. Jobs
-that take little longer than their admission get twice the window.
+that take little longer than their admission, less than 20 ms, get twice the window. The slots
+of `--queue-slots` are taken into account.
 """
 
 import math

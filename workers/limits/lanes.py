@@ -12,6 +12,8 @@ same limits move between them as one group, so a decision costs the same however
 
 Lanes span all queues, and those with a higher priority go first. New lanes start at the back. A
 lane with a full limit is skipped, but keeps its position.
+
+Tenants that each have one lane under a shared limit never wait because of a reserved slot.
 """
 
 import heapq

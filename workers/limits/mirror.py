@@ -3,6 +3,8 @@
 Rules, counts and the first waiting jobs of every limit and queue are read before anything is
 admitted. The rest of long lines is read between admissions, so that a new steward starts at once.
 Until then, the lane of a job may lack some of its limits.
+
+The steward keeps the ID of every parked job in memory. A rate limit adds up to two writes per job.
 """
 
 from collections import deque

@@ -5,6 +5,9 @@ later operations of its transaction, because a pipeline or a signal may rely on 
 
 If the cluster refuses an operation because of its state, that is final, and the row holds up
 nothing. A later attempt could approve results that nobody has seen, or undo a newer change.
+
+`transactions` says which rows count as one transaction with a plain driver. With a plain MySQL
+connection, a row that is set aside holds up no later operation.
 """
 
 import asyncio

@@ -2,6 +2,9 @@
 
 That is possible only if connecting runs no code of the application, such as a listener that sets a
 token or a search path. In any doubt, there is no description, and the relay gets its own process.
+
+Such code is a connect function, an engine's creator or listeners, Django's `connection_created`, or
+the keys that a strict application declares.
 """
 
 import importlib

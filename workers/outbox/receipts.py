@@ -7,6 +7,17 @@ backups.
 A program may enqueue its own row before the relay has enqueued older rows with the same unique key.
 If the later call wins, as with debounce, that row writes a *marker* so that the older rows are
 skipped; see `_build_marker_key`.
+
+Special cases:
+
+- With `replace`, a row refers to the job that holds its key if that job has already started.
+- If several rows of one unique key wait, `replace` and `debounce` enqueue only the last of each
+  batch of up to 500 rows, and the others refer to its job. With `max_wait` or mixed policies, the
+  rows apply one by one.
+- Rows that their own program enqueues are ordered by their calls of `add`, not by their commits.
+- A receipt can expire before its job if no worker runs for more than 12 hours, or if `receipts` is
+  shorter than six hours.
+- A gate's `JobExists` refuses the ID of a row.
 """
 
 from collections import defaultdict

@@ -9,6 +9,13 @@ Time limits, with the default `timeout` of 10 s:
 - After TERM or `stop()`, it stops within a few seconds, even if nothing responds.
 
 The limits do not remain set on connections that return to the application's pool.
+
+A relay never enqueues rows of another space. If such rows wait for more than a minute, it logs a
+warning, and reports them as set aside.
+
+A strict application's row may have an undeclared key, as after a release has changed one. The relay
+gives it the order key that its function now declares. Any other such key applies only within the
+row's queue.
 """
 
 import asyncio

@@ -4,6 +4,20 @@ A successful run records the version of a stage only if all later stages have pr
 data. An automatic recomputation gets those versions as its `Baseline`. If a stage repeats its
 version, the later stages would repeat their output, so they are skipped. In any doubt, the run
 continues as it does without versions.
+
+An equal version of a stage still counts as a change in these cases:
+
+- The run is a backfill, a manual run or a repair.
+- A later stage has started since the last successful run, or a run has failed, was cancelled or has
+  an entry in `lacks`.
+- A later stage takes the results of an earlier stage, and those have changed. coord compares their
+  versions, or else the stored results. Encrypted results and large lists without a version always
+  count as changed.
+- The stage raised `Skip` in the previous run, or a stage was rerun or an overlapping run started
+  since then.
+- A job of this stage or of an earlier one has run more than once.
+- The run's parameters or the definitions of later stages have changed.
+- Since the last version, a backup was restored or copied into the job space.
 """
 
 import hashlib

@@ -2,6 +2,8 @@
 
 Such a job must not stay dead, because its retry would join the new jobs of the stage. It becomes a
 cancelled job instead, and its pipeline lists it under `PipelinePlaces.earlier_failures`.
+
+The errors and logs are kept for seven days.
 """
 
 from collections.abc import Sequence

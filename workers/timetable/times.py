@@ -10,6 +10,8 @@ At changes to and from daylight saving time, cron lines behave as with Debian's 
 
 `cronsim` parses the line and finds local times, which are naive datetimes. This module converts
 them to moments, which are Unix seconds.
+
+Several skipped times of a fixed line, as with `0,30 2 * * *`, are due once together.
 """
 
 from collections.abc import Iterator

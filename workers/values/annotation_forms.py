@@ -1,6 +1,9 @@
 """Reduces an annotation to the forms that the other modules know: classes, and unions of them.
 
 This is the only module that knows about qualifiers, aliases, sentinels and similar forms.
+
+If coord does not know one part of an annotation, it still converts the other parts. A `sentinel`
+can be the default of a parameter, but cannot be sent.
 """
 
 import types

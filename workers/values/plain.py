@@ -4,6 +4,8 @@ Plain form contains only what JSON or msgpack can represent. These types can be 
 msgspec supports (dataclasses, attrs classes, structs, enums, dates, containers), types of Pydantic,
 paths, IP addresses, time zones, deques and counters, numbers of any library, and subclasses of str,
 int, float and the classes of `datetime`.
+
+A `Fraction` is stored as a `float`, and restored as the simplest fraction with that `float`.
 """
 
 import functools

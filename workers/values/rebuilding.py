@@ -1,6 +1,9 @@
 """Lets an object's own code create the attributes that are not stored, such as private ones.
 
 That code must not change a stored field, so the fields get their stored values again afterwards.
+
+If an attribute from `__post_init__` cannot be copied, such as a lock, that hook runs again to
+create it.
 """
 
 from collections.abc import Callable, Mapping

@@ -229,9 +229,9 @@ def restore(
     as FILE. The folder is not changed. All its log entries are used, and the command prints what
     may be missing. A damaged folder needs --salvage.
 
-    The history is compacted, and the revision jumps to the current time in microseconds. This is
-    higher than any earlier revision, even after previous restores. Running programs detect this and
-    reread their keys. FILE can be a pipe, or - for standard input.
+    The history is compacted, and the revision jumps to a number from the clock. This is higher than
+    any earlier revision, even after previous restores. Running programs detect this and reread
+    their keys. FILE can be a pipe, or - for standard input.
 
     \b
     Example, for the first of three members:

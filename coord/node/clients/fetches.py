@@ -4,6 +4,9 @@ Each request takes one slice from the store, so a slow client delays only itself
 detached from the store in the background, with the help of a scratch file, so that the member
 continues to pack keys and to free history. An idle fetch is dropped after some time, a finished one
 when the next one starts.
+
+If the disk has no room for the scratch file, the member logs `backup holds data in memory`, and may
+reach its memory limit sooner.
 """
 
 from collections.abc import Callable

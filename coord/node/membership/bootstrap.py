@@ -15,6 +15,10 @@ A majority of the initial members is not enough, because the missing one may be 
 still has acknowledged writes. Neither are all of them, if a member that joined later is heard of.
 
 Time, randomness and the network are passed in, so that the simulator runs the same code.
+
+A member whose `--initial-cluster` lists only itself cannot contact the others after losing its
+data. It listens for two seconds, and refuses to start if an existing member contacts it. If no
+other member is running, it creates a new cluster.
 """
 
 from collections.abc import Callable, Iterable, Mapping

@@ -8,6 +8,9 @@
 - A new leader keeps an alarm that it knows of, until the members themselves report space.
 
 The troubles are reported by each member itself (coord.node.membership.degradation).
+
+A leader that has just started, has space and has received no report accepts writes until the
+reports arrive, usually within a second.
 """
 
 from collections.abc import Mapping, Set

@@ -11,6 +11,8 @@ earlier one, and repeats none of its job IDs or fencing tokens. There are two sc
 
 Only a backup with short revisions is restored on the short scale. The store of any other backup may
 have reached long revisions since, even if it began at revision 1.
+
+A watch that resumes from a long revision on a new store ends with `HistoryCompacted`.
 """
 
 # More revisions than a cluster creates between a backup and its restore.

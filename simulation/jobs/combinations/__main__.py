@@ -2,6 +2,9 @@
 
 `--seed N` repeats one run, with `--trace` line by line. The exit code is 1 if a promise was broken,
 or if a pair of features has neither met nor is refused.
+
+With `--repairs`, `--gated` and `--operated`, `coord doctor` must also report whatever is stuck, and
+nothing after the repair.
 """
 
 import sys

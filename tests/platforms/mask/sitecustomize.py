@@ -4,6 +4,16 @@
 
 Libraries see the real system, as they know the others themselves. With MASK_SLEEP_S, the signal
 PROF makes a process find that its Mac has slept for so many seconds.
+
+`make test-macos` runs `make test` under this mask, and `make types-macos` checks the types. Only a
+real Mac can show the following:
+
+- kqueue, also inside asyncio and uvloop; `F_FULLFSYNC`; the limit of open files; processes that
+  exit with their parent. Run `make bytecode && .venv/bin/pytest tests/platforms tests/transport`.
+- The clock and its alarm during sleep. Run `coord lock --ttl 10 door -- sleep 600`, and close the
+  lid for a minute. It must report immediately that the lock was lost.
+- The cost of a durable write. Run `coord bench put --clients 1`, with and without
+  `--unsafe-no-fsync`.
 """
 
 import builtins

@@ -3,6 +3,10 @@
 These services page nobody for an event whose key is already open. A key therefore has the name of
 an incident from the alert's record, or else the URL's `dedup` or `alias`, and the severity. Any
 process can close the incident, and repeating a request is harmless.
+
+Each check sends at most 20 alerts, new errors first.
+
+If the URL sets an `action` other than `map`, coord sends ordinary messages instead.
 """
 
 import asyncio

@@ -1,4 +1,7 @@
-"""Gives every replay of a durable function the arguments that its first run has read."""
+"""Gives every replay of a durable function the arguments that its first run has read.
+
+The first run of a durable function decides whether it reads type notes.
+"""
 
 import inspect
 from collections.abc import Callable, Collection, Mapping

@@ -7,6 +7,9 @@ cost. The longer its journal is, the longer a function therefore waits before it
 - Neither does one with `limits`, which other jobs may need, or with a time limit for each run.
 - A run stops waiting after some seconds, so that it delays no reload or drain of its worker for
   long. That period also grows with the journal, and replays take only a small part of it.
+
+A function waits from 30 records on: for 1 ms per record, and at most a second. One with several
+tasks does not wait.
 """
 
 from coord.workers.flows.messages import Answer, AwaitJob

@@ -6,6 +6,9 @@ nothing, and a slow generator neither uses up a job's expiry time nor lets a bat
 A spool always returns items that equal those it was given. A page of items stays in memory if
 encoding would change their arguments, or if no file can be written. The file has no name, so it
 never outlives the process.
+
+The handle of each call stays in memory, and takes about 450 bytes. A call with its own options or
+key takes more.
 """
 
 import functools

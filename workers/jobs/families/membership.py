@@ -6,6 +6,8 @@
 
 Children have an index of their own, because their parent decides whether to cancel or retry them.
 All names have the same two parts, so that a steward of 0.12.0 can delete them after a rollback.
+
+A member names at most eight ancestors, so a chain of spawns makes no record grow.
 """
 
 from msgspec.structs import replace

@@ -13,6 +13,9 @@ other arguments, it replaces the holder, because it may be the correction. With 
 if that would lose something, the holder is retried early.
 
 A scheduled job only borrows its function's key, and a job that it enqueues takes the key over.
+
+A `keep` call cannot replace a failing holder if the arguments are encrypted, if the holder belongs
+to a group, stage or parent, or if a request with its `ctx.key` may have taken effect.
 """
 
 from collections import defaultdict

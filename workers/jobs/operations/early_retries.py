@@ -2,6 +2,10 @@
 
 `lone_failures.plan_early_retry` decides. The job only gets an earlier due time, so the steward
 moves it into its queue as usual.
+
+A job is retried early at most once a minute: when a new job of its order key, a `keep` call, a
+scheduled run or a stage has to wait for it. A job that a scheduled job has spawned is also retried
+just before each later run, if runs are at least 15 minutes apart.
 """
 
 from collections.abc import AsyncGenerator, Callable, Sequence

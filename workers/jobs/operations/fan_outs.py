@@ -6,6 +6,10 @@ writes those under its lease, and the transaction that completes the parent keep
 the jobs exist only if the parent has succeeded, and no crash loses or repeats one.
 
 A page is a msgpack list of batches, and a batch is a zlib-compressed msgpack list of `PagedJob`.
+
+If a scheduled job spawns many jobs with the same function, queue, priority and limits, and no
+delay, only about 3,000 are in the queue at a time. Other jobs of that queue or limit therefore do
+not wait for all of them. Otherwise all are enqueued, and a stop takes longer to return.
 """
 
 import zlib

@@ -12,6 +12,8 @@ a role for only that queue may write.
 A new call that needs several transactions waits for its turn, and raises `Contended` after one
 minute plus its `quota_wait`. If the enqueuing program is killed, the gate waits for about five
 seconds. A call that is suspended for that long counts as two calls, and logs a warning.
+
+While a call is stalled, all jobs that arrive until it finishes are released without a new signal.
 """
 
 import logging

@@ -10,6 +10,8 @@ The worker that forwards it may do more than its sender, who therefore also writ
 
 Different arguments can produce the same unique key. If a job with different arguments holds the
 key, the signal is forwarded after that job has released it.
+
+A retry of an undone job without unread signals forgets the idempotency keys of `signal`.
 """
 
 import hashlib

@@ -1,4 +1,8 @@
-"""Lists the jobs that have a tag."""
+"""Lists the jobs that have a tag.
+
+The time for a lookup grows with the matches and the number of queues. The tags `schedule:...` and
+`due:...` are not indexed, and every lookup reads the jobs that have more than eight tags.
+"""
 
 from collections.abc import AsyncGenerator, Iterable, Set
 

@@ -2,6 +2,9 @@
 
 The steward has no annotations, so only a note tells it that "10.50" is a `Decimal`. The note of an
 argument usually omits the classes that its annotation implies.
+
+In a pipeline that was not made with `PipelineBuilder`, a constant's decimals and times are compared
+as text.
 """
 
 from collections.abc import Callable, Mapping

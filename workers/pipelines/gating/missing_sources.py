@@ -6,6 +6,11 @@ A source is the name of a partition without its date or time. A run expects the 
 before it, and those that were recorded as missing there. So every run reports a source until it
 returns, or until a run is complete without it. A run is complete if it has as many successful
 partitions as the gate requires. Complete runs have no record.
+
+`coord doctor` names the sources of a run that has waited a day without a timeout, and lists
+incomplete runs for seven days: as a warning while the latest run is incomplete and nobody has
+opened its gate, and otherwise as a note. A downstream run shows its first five incomplete days in
+`coord pipeline show`, on its page and in its approval dialog.
 """
 
 import sys

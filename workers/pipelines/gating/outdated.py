@@ -8,6 +8,9 @@ A late signal does not outdate a run if the stage was repaired afterwards and ha
 job. If each listed job has the name of its signal as an argument, only the jobs for that signal
 matter. After running one stage alone, a run is outdated while other stages still have that stage's
 earlier results, or if the stage has a gate and has failed.
+
+A count without partitions outdates a run when a further job is counted for it. A gate that was
+added after a run outdates it when that gate's input changes after the run has ended.
 """
 
 import logging

@@ -11,6 +11,11 @@ Arguments are equal if they have the same `canonical_form`.
 
 An uncertain item cannot rely on its old idempotency key, because providers forget keys. If a person
 retries it with equal arguments, it still gets that key.
+
+An item without a record is also uncertain if its stage has run for this period without recording
+its items. That is so after the records have expired, before format level 8, and for an undeclared
+stage whose jobs never read `ctx.key`. It is also so if a run for another scheduled time has
+processed the data, such as a merged late run.
 """
 
 import hashlib

@@ -1,6 +1,17 @@
 """Sends, skips, moves or restores selected occurrences of many schedules.
 
 A preview makes the same decisions as the action, and only omits the writes.
+
+An occurrence is rejected in these cases:
+
+- It has succeeded, or its run is no longer in the history, and the request lacks `again`.
+- Its run has started, or a backfill will run it. One that waits for the previous run can only be
+  skipped.
+- The schedule is paused, was edited since the preview, or has an earlier overdue occurrence.
+- The schedule allows one run at a time, and has another.
+- The schedule has another occurrence at the new time.
+- It starts a pipeline, and would move to another day.
+- The schedule has about 80 upcoming skips and moves.
 """
 
 from collections import defaultdict

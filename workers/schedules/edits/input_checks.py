@@ -2,6 +2,9 @@
 
 A condition that the stored schedule already has is not checked, so that schedule keeps running.
 Instead, a release is refused if its functions would make such a condition ignore jobs.
+
+`Drained`, `NoneDead` and `all_done` are refused for a queue that has functions with and without
+partitions. With `all_done`, the pipeline's own functions may share the queue.
 """
 
 from coord.errors import Misuse

@@ -1,4 +1,8 @@
-"""Continues a run whose spawned jobs were stopped or have failed, without repeating its job."""
+"""Continues a run whose spawned jobs were stopped or have failed, without repeating its job.
+
+A job that is counted as `cancelled` cannot be continued, so its run can be `done` without it. A run
+also waits at most an hour for a chain in which each job spawns the next.
+"""
 
 from collections.abc import Sequence
 

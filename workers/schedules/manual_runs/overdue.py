@@ -1,6 +1,9 @@
 """Lets a person send an overdue occurrence in place of the steward. No I/O.
 
 The transaction that starts the run also decides its scheduled time, so the steward skips that time.
+
+A schedule can have 20 separate skips of overdue times. Consecutive occurrences that are selected
+together count as one.
 """
 
 from attrs import frozen

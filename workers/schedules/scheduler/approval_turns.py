@@ -3,6 +3,12 @@
 Unless a schedule allows overlap, its unfinished run holds a key that keeps other runs from
 starting. A person may take days to approve a result, which must not delay corrections, or any run
 of a schedule with `recompute`. Nobody is asked to approve a replaced run, so it gives way too.
+
+While a replaced run waits, `coord doctor` shows a note, or a warning if the newer run was cancelled
+or rejected. Once the newer run has ended, its wait for an approval blocks no other run. Nor does
+its wait for a signal, if the newer run has succeeded. If it runs jobs after that success, a
+schedule with gates reports the day as outdated. If the newer run had other, unencrypted parameters,
+only a retry without `--again` is refused.
 """
 
 from coord.client import ops

@@ -2,6 +2,8 @@
 
 Consecutive ones share a record, so the state stays small however far a schedule is behind, and an
 edit changes none of them. A backfill stores only the records that do not follow from its request.
+
+An edit of the rule is rejected if runs of 32 earlier rules are still pending.
 """
 
 from collections.abc import Iterator, Sequence

@@ -2,6 +2,8 @@
 
 A sheet without a column of names gets them from the cells that identify a row. Such a name ends in
 a hash of those cells and of the sheet, so that two sheets can each have a row "Lunch".
+
+If a role for `push-*` imports a sheet first, its derived names begin with `push-`.
 """
 
 import hashlib

@@ -2,6 +2,10 @@
 
 With children on demand, there is one at first. The others are *extra* children. They start while
 jobs wait for a process, and end after IDLE_S without a job, unless they have background work.
+
+If all children have been busy for a quarter of a second while jobs wait, the worker up to doubles
+them. It stops at one per slot (one per CPU above 1,024 slots), or when less than twice a child's
+memory is left.
 """
 
 import asyncio

@@ -5,6 +5,10 @@ ones are forks of a template that has imported only coord. Whenever a server can
 is started as a program, which also reports a failed import as usual.
 
 The first server is itself a fork of the worker, if that has a spare; see `coord.process.spare`.
+
+The children import coord separately if Python has options such as `-O`, if a user's script calls
+the command, or if an agent such as `opentelemetry-instrument` is loaded. They also do so if a file
+in the current folder hides a module that coord uses, such as `secrets`.
 """
 
 import asyncio

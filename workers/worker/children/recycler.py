@@ -3,6 +3,10 @@
 The successor starts only after the old child has left its hooks and exited, so no two children
 share a place. No job is held back or routed meanwhile. The shared child therefore keeps taking jobs
 until it is idle. After `--leftover-wait`, its jobs are interrupted as for a deployment instead.
+
+That wait doubles while recycling does not help. The shared child stays while it runs a thread, or a
+job that cannot run again. No child is recycled while another cannot start, or while the code on
+disk does not import.
 """
 
 import asyncio

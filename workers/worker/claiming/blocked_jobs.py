@@ -2,6 +2,10 @@
 
 A job is blocked if it has that order key, if the first job of its own order key is blocked, or if
 it is a durable function that waits for a blocked job without a timeout.
+
+A scheduled job runs without its unique key if the key's holder is blocked in this way. The two can
+then overlap if something else ends the holder's wait, such as a signal or a cancellation. A job
+with a debounce key never runs concurrently with another job of that key.
 """
 
 from collections.abc import Iterable

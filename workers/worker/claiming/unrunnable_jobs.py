@@ -16,6 +16,9 @@ Otherwise it does not count against its limits until a worker has a free slot fo
 If the code changes on disk under a worker without `--preload`, later children import the new
 release. An older child that cannot run a job of that release is replaced, and the job goes to
 another child.
+
+A worker also leaves a started durable job to others if its own function with that name is not
+durable.
 """
 
 import asyncio

@@ -2,6 +2,12 @@
 
 Each transaction is fenced by the job's claim, and nested in a larger one. If its conditions fail,
 the others are still applied, and its reply shows whether an earlier send had already succeeded.
+
+If a result is close to its maximum size, the job's record may omit the arguments, log, history and
+tags to make room.
+
+If a job spawns up to 900 jobs, they and its result must fit into one request of 1.5 MiB, in which
+each spawned job counts twice.
 """
 
 import contextlib

@@ -11,6 +11,9 @@ a failing run does not loop. All this state is in memory. Whether a run is outda
 the store, so a new steward simply checks all recent runs.
 
 A run that was recomputed often backs off. It is not pending meanwhile, so the doctor reports it.
+
+After ten recomputations of one run within 24 hours, or ten while it is unfinished, the next waits
+two minutes. The wait doubles each time, up to six hours.
 """
 
 import asyncio

@@ -1,6 +1,10 @@
 """Checks whether a run needs to be recomputed, and starts the recomputation.
 
 A recomputation does not take the schedule's turn, so regular runs and backfills never wait for it.
+
+These runs are left to a person too: one that is outdated because of a count without partitions, or
+because one stage was run alone, and the runs of two schedules with `recompute` that wait for each
+other. Their recomputation might never end.
 """
 
 from collections.abc import Mapping, Sequence
