@@ -253,6 +253,7 @@ class RunOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     stale_stage: str = ""
     _versions: DataVersions = NO_VERSIONS
     _is_rejected: bool = False  # its state is then "cancelled"
+    _job_ended_unix_ms: Annotated[int, Since(9)] = 0  # while it is "sending"
 
     @classmethod
     def of_job(cls, job_outcome: JobOutcome) -> RunOutcome:

@@ -11,10 +11,10 @@ from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.waits import first_of, until_changed
 from coord.workers.jobs.families.index import FamilyKeys
 from coord.workers.jobs.families.membership import parse_run_key
-from coord.workers.jobs.families.run_state import judge_run
+from coord.workers.jobs.families.run_state import JUDGED_STATES, judge_run
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, unchanged_since
-from coord.workers.jobs.run_info import INCOMPLETE, RunOutcome
+from coord.workers.jobs.run_info import RunOutcome
 from coord.workers.steward.chore import Tenure, commit_txns
 
 
@@ -63,8 +63,8 @@ async def _follow_run(tenure: Tenure, run: str) -> int:
         stored = decode_as(kv.value, RunOutcome) if kv else None
         verdict: RunOutcome | bytes | None = None
         revision = reply.revision
-        if stored is not None and stored.state in ("sending", *INCOMPLETE):
-            verdict, revision = await judge_run(tenure.job_space, run)
+        if stored is not None and stored.state in JUDGED_STATES:
+            verdict, revision = await judge_run(tenure.job_space, run, stored)
         steps: list[TxnOp] = []
         guards = [ops.modified(key, "==", kv.mod_revision if kv else 0)]
         outcome = RunOutcome("sending") if isinstance(verdict, bytes) else verdict

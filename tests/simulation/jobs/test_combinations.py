@@ -51,6 +51,7 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
         710289,  # a cancellation follows a debounced job to its replacement
         881024,  # a scheduled function keeps its key while it waits for a signal
         881032,  # a task of a chore gets no answer from the cluster
+        881041,  # the spawned job of a run meets its deadline while there is no steward
         881188,  # the debounced spawn of a run replaces an older job, which then expires
         57901063,
         319046234,

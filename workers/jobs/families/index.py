@@ -8,10 +8,11 @@ Under ``group/@spawned/``, where FAMILY is a name from `membership`:
     job/FAMILY/failed/ID       has expired, or was cancelled after a start  value: Job
     job/FAMILY/interrupted/ID  marks the "failed" entry of the same revision as the latter
     job/FAMILY/stopped/ID      was cancelled by a stop, between attempts    value: Job
-    job/FAMILY/cancelled/ID    was cancelled for another reason
+    job/FAMILY/cancelled/ID    was cancelled for another reason             value: Unix ms
     job/FAMILY/background/ID   marks a dead, failed or stopped job that its run does not need
     job/FAMILY/pace            where the estimate of the time left begins   value: Pace
     job/FAMILY/continued       the last continuation after a stop           value: Unix ms
+    job/FAMILY/last-end        a job that its run waits for has ended       value: Unix ms
     added/FAMILY/SEQ           jobs were started                            value: Added
     stop/FAMILY                no spawned member may start                  value: the reason
     stop/FAMILY/ID             the same, for the descendants of one member
@@ -27,7 +28,7 @@ outside a run counts its own spawns in its outcome. If they all succeed, nothing
 FAMILY is empty for a fan-out whose jobs join none.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Annotated, Literal
 
 import msgspec
@@ -141,6 +142,10 @@ class FamilyKeys:
     def continued(self, family: str) -> bytes:
         """Return the key with the time at which a stopped family was last continued."""
         return self.index(family) + b"continued"
+
+    def last_end(self, run: str) -> bytes:
+        """Return the key with the latest time at which a worker has ended a job of a run."""
+        return self.index(run) + b"last-end"
 
     def added(self, family: str) -> bytes:
         """Return the prefix of a family's `Added` records."""
@@ -290,6 +295,28 @@ def build_end_op(places: Places, encoded_id: bytes, job: Job, outcome: JobOutcom
     return ops.txn([ops.exists(open_key(places, job, encoded_id))], steps)
 
 
+def build_last_end_ops(places: Places, ends: Iterable[tuple[Job, JobOutcome]]) -> list[TxnOp]:
+    """Build the operations that record when the members of runs have ended.
+
+    A transaction can put a key only once, so this takes all jobs that it ends. Version 0.12.0
+    ignores the key, and deletes it with the rest of the index.
+    """
+    times_by_run: dict[str, int] = {}
+    for job, outcome in ends:
+        if _open_value(job):
+            run = job._spawned_in
+            times_by_run[run] = max(times_by_run.get(run, 0), outcome.ended_unix_ms)
+    keys = FamilyKeys(places)
+    steps: list[TxnOp] = []
+    for run, unix_ms in times_by_run.items():
+        key = keys.last_end(run)
+        value = b"%016d" % unix_ms  # padded, because the store compares bytes
+        put_if_later = ops.txn([ops.value(key, ">", value)], (), [ops.put(key, value)])
+        is_forgotten = ops.missing(keys.added(run), prefix=True)
+        steps.append(ops.txn([is_forgotten], (), [put_if_later]))
+    return steps
+
+
 def _describe_end(job: Job, outcome: JobOutcome) -> dict[EntryKind, bytes]:
     """Return the entries that a job leaves, with their values."""
     if outcome.state is State.DONE:
@@ -299,14 +326,15 @@ def _describe_end(job: Job, outcome: JobOutcome) -> dict[EntryKind, bytes]:
     is_child = job._spawned_in.startswith(CHILDREN)  # only its parent can start it again
     if outcome.state is State.EXPIRED:
         return {"failed": b"" if is_child else _encode_copy(job)}
+    cancelled: dict[EntryKind, bytes] = {"cancelled": b"%d" % outcome.ended_unix_ms}
     if is_child or job.is_durable:  # which has undone its work, and has no journal
-        return {"cancelled": b""}
+        return cancelled
     # A job that was interrupted may have had its effect, so a continuation must not repeat it.
     if outcome.started_unix_ms:
         return {"failed": _encode_copy(job), "interrupted": b""}
     if outcome.cause_code == cause_codes.RUN_STOPPED:
         return {"stopped": _encode_copy(job)}
-    return {"cancelled": b""}
+    return cancelled
 
 
 def _encode_copy(job: Job) -> bytes:

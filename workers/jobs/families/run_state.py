@@ -11,9 +11,9 @@ from typing import cast
 import msgspec
 
 from coord.client import ops
-from coord.protocol.requests import RangeReply, SortOrder, TxnOp
+from coord.protocol.requests import RangeReply, SortOrder, SortTarget, TxnOp
 from coord.recipes.parts.interfaces import only
-from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.paging import Pages, read_each
 from coord.workers.jobs.families.counts import Space
 from coord.workers.jobs.families.index import (
     HOLDS_RUN,
@@ -27,6 +27,7 @@ from coord.workers.jobs.families.membership import CHILDREN
 from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import (
+    INCOMPLETE,
     RunOutcome,
     RunStatus,
     record_job_outcome,
@@ -35,6 +36,8 @@ from coord.workers.jobs.run_info import (
 )
 from coord.workers.jobs.states import State
 
+JUDGED_STATES = ("sending", *INCOMPLETE)
+"""The stored states of a run that the steward can replace."""
 _COUNTED: tuple[EntryKind, ...] = ("dead", "failed", "stopped", "background")
 _NO_MATCH = "nothing was sent, because no new job has the unique key of a stopped job"
 
@@ -47,10 +50,9 @@ def build_run_outcome_ops(
     branch = outcome._branch
     if not final_ops or branch is None or outcome.state is not State.DONE:
         return final_ops
+    sending = RunOutcome("sending", _job_ended_unix_ms=outcome.ended_unix_ms)
     sending_ops = [
-        *record_outcome(
-            places, run_of(job), job_id, RunOutcome("sending"), [places.cancel(job_id)]
-        ),
+        *record_outcome(places, run_of(job), job_id, sending, [places.cancel(job_id)]),
         build_review_op(places, branch.family),
     ]
     if branch.holds_run:
@@ -64,8 +66,11 @@ def build_run_outcome_ops(
     return sending_ops
 
 
-async def judge_run(space: Space, run: str) -> tuple[RunOutcome | bytes, int]:
-    """Return the final outcome of a run, or a key prefix that must change first; and a revision."""
+async def judge_run(space: Space, run: str, stored: RunOutcome) -> tuple[RunOutcome | bytes, int]:
+    """Return the final outcome of a run, or a key prefix that must change first; and a revision.
+
+    The steward may call this late, so a success has the time at which the last job has ended.
+    """
     keys = FamilyKeys(space.places)
     reads = [
         ops.get(keys.resumes(run), prefix=True, limit=1),
@@ -99,7 +104,21 @@ async def judge_run(space: Space, run: str) -> tuple[RunOutcome | bytes, int]:
     if added.kvs and not total:  # see `operations.corrections`
         return RunOutcome("failed", now_unix_ms, _NO_MATCH), revision
     if (missing := dead + failed + stopped + in_pages - background) <= 0:
-        return RunOutcome("done", now_unix_ms), revision
+        ended_unix_ms = max(stored._job_ended_unix_ms, await _read_last_end(space, run))
+        return RunOutcome("done", min(ended_unix_ms or now_unix_ms, now_unix_ms)), revision
     error = f"{missing:,} of {total:,} spawned jobs did not succeed"
     state: RunStatus = "stopped" if stopped + in_pages else "partly_failed"
     return RunOutcome(state, now_unix_ms, error), revision
+
+
+async def _read_last_end(space: Space, run: str) -> int:
+    """Return when a member last ended, on a worker or by a cancellation; 0 if none has."""
+    keys = FamilyKeys(space.places)
+    last_cancellation = ops.get(
+        keys.entries(run, "cancelled"), prefix=True, limit=1,
+        sort_order=SortOrder.DESCEND, sort_target=SortTarget.MOD,
+    )  # fmt: skip
+    replies = await read_each(space.client, [ops.get(keys.last_end(run)), last_cancellation])
+    # An entry that the steward has written has no time.
+    times = (int(kv.value or space.timer.now_unix_ms()) for reply in replies for kv in reply.kvs)
+    return max(times, default=0)

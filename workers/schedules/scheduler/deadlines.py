@@ -14,20 +14,24 @@ event.
 import asyncio
 from collections.abc import Sequence
 
+from attrs import evolve
+
 from coord.client import ops
 from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
+from coord.workers.jobs.families.membership import run_key
+from coord.workers.jobs.families.run_state import JUDGED_STATES, judge_run
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent, emit
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
-from coord.workers.jobs.run_info import due_text, local_time
+from coord.workers.jobs.run_info import RunOutcome, due_text, local_time
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Deadline, MissedDeadline, Schedule, decode, encode
-from coord.workers.schedules.scheduler.runs import RunRecord, has_reached, read_runs
+from coord.workers.schedules.scheduler.runs import RunRecord, has_reached, read_outcomes, read_runs
 from coord.workers.steward.chore import EarliestDueWatch, Tenure, commit_txns
 from coord.workers.timetable.intervals import read_fired
 
@@ -89,6 +93,17 @@ class DeadlineChore:
                 )
 
 
+async def _with_current_state(job_space: JobSpace, name: str, run: RunRecord) -> RunRecord:
+    """Judge a run by its spawned jobs, which may have ended while there was no steward."""
+    if run.state not in JUDGED_STATES:
+        return run
+    (outcome,) = await read_outcomes(job_space, [(name, run.number, run.id)])
+    if outcome.state in JUDGED_STATES:
+        verdict, _ = await judge_run(job_space, run_key(name, run.number, run.due_unix_ms), outcome)
+        outcome = verdict if isinstance(verdict, RunOutcome) else RunOutcome("sending")
+    return evolve(run, state=outcome.state, ended_unix_ms=outcome.ended_unix_ms)
+
+
 async def _explain_miss(job_space: JobSpace, deadline: Deadline, runs: Sequence[RunRecord]) -> str:
     """Return why the runs of a scheduled time missed its deadline; "" if one met it."""
     reached_runs = [run for run in runs if await has_reached(job_space, run, deadline.kind)]
@@ -126,7 +141,10 @@ async def _build_check_txn(job_space: JobSpace, places: SchedulePlaces, kv: KeyV
         return deletion
     fired_runs = await read_fired(job_space.client, places.space, name, deadline.runs_before)
     matching_runs = [fired for fired in fired_runs if fired.firing.includes(deadline.due_unix_ms)]
-    runs = await read_runs(job_space, schedule, matching_runs)
+    runs = [
+        await _with_current_state(job_space, name, run)
+        for run in await read_runs(job_space, schedule, matching_runs)
+    ]
     if not (why := await _explain_miss(job_space, deadline, runs)):
         return deletion
     if not runs and fired_runs and fired_runs[0].number > deadline.runs_before + 1:

@@ -28,8 +28,10 @@ from coord.recipes.errors import SessionLost
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
+from coord.workers.jobs.families.index import build_last_end_ops
 from coord.workers.jobs.fleet.functions import Wanted
 from coord.workers.jobs.interfaces import JobClient
+from coord.workers.jobs.job import Job, JobOutcome
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.bulk_transitions import (
@@ -299,6 +301,7 @@ class Committer:
         steps += [op for op, _ in bulks]
         steps += self._owner.release_ops([entry.held for entry in batch.entries])
         steps += announce_left(self._places, _iter_left_jobs(singles))
+        steps += build_last_end_ops(self._places, _iter_ended_members(batch.entries))
         reply = await send(self._client, self._places, (), [*steps, *slot_handover.steps])
         self._refusals = 0
         slot_handover.process_replies(reply.replies)
@@ -513,6 +516,13 @@ def _mark_contested_keys(entry: _Entry, unique_keys: set[str]) -> bool:
     entry.decision = replace(entry.decision, contested=frozenset(spawned_keys & unique_keys))
     unique_keys |= spawned_keys
     return bool(entry.decision.contested)
+
+
+def _iter_ended_members(entries: Iterable[_Entry]) -> Iterator[tuple[Job, JobOutcome]]:
+    """Yield each job that ends and belongs to a family, with its outcome."""
+    for entry in entries:
+        if entry.held.job._spawned_in and isinstance(entry.decision, End):
+            yield entry.held.job, entry.decision.ending
 
 
 def _iter_left_jobs(entries: Iterable[_Entry]) -> Iterator[tuple[str, Wanted]]:

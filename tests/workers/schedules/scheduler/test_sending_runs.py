@@ -7,17 +7,31 @@ import msgspec
 import pytest
 
 from coord.errors import Refused
-from coord.workers import App, Context, Kit, Limit, NoRetry, PipelineBuilder, RunDone, Unique
+from coord.workers import (
+    App,
+    AsyncFlow,
+    Context,
+    Kit,
+    LifecycleEvent,
+    Limit,
+    NoRetry,
+    PipelineBuilder,
+    RunDone,
+    Unique,
+)
 from coord.workers.child import spawned_jobs
 from coord.workers.doctor.problems import ProblemStore
 from coord.workers.jobs.families import membership
 from coord.workers.jobs.job import decode_job, decode_outcome, encode_job, encode_outcome
 from coord.workers.jobs.operations import fan_outs
 from coord.workers.jobs.run_info import RunOutcome, run_of
+from coord.workers.schedules.scheduler.deadlines import DeadlineChore
+from coord.workers.steward.sending_runs import SendingRunChore
 
 pytestmark = pytest.mark.quick
 START = "2026-03-01T08:59:59Z"
 DAY = "2026-03-01"
+DUE_UNIX_MS = 1_772_355_600_000
 BY_DEVICE = Unique(key="{to}", per_run=True)
 
 
@@ -108,6 +122,60 @@ def test_retrying_a_dead_job_by_itself_completes_the_run():
         shop.app.jobs.replay(dead.id)
         kit.advance(minutes=1)
         assert shop.states == ["done"]
+
+
+def start_late(monkeypatch, chore_class, delay_ms):
+    run = chore_class.run
+
+    async def run_late(chore, tenure):
+        await tenure.job_space.timer.until(DUE_UNIX_MS + delay_ms)
+        await run(chore, tenure)
+
+    monkeypatch.setattr(chore_class, "run", run_late)
+
+
+@pytest.mark.parametrize("deadline_check_ms", [60_000, 180_000])
+@pytest.mark.parametrize(("finish_by", "misses"), [("19s", 1), ("21s", 0)])
+@pytest.mark.parametrize("last", ["spawned job", "cancellation", "durable function"])
+def test_a_late_steward_judges_a_deadline_by_the_last_job(
+    monkeypatch, last, finish_by, misses, deadline_check_ms
+):
+    start_late(monkeypatch, SendingRunChore, 120_000)
+    start_late(monkeypatch, DeadlineChore, deadline_check_ms)
+    app = App()
+    alerts = []
+
+    @app.on_event("deadline.missed")
+    async def alert(event: LifecycleEvent) -> None:
+        alerts.append(event.cause)
+
+    @app.job(queue="mail")
+    async def send() -> None:
+        pass
+
+    @app.job
+    async def push(ctx: Context) -> None:
+        ctx.spawn(send.call() for _ in range(5))
+
+    @app.job
+    async def campaign(flow: AsyncFlow) -> None:
+        await (await push.enqueue_async()).result()
+        await flow.sleep(20)
+
+    with Kit(app, start=START) as kit:
+        root = campaign if last == "durable function" else push
+        app.schedule("promo", "0 9 * * *", root.call(), finish_by=finish_by)
+        if root is push:
+            app.jobs.pause("mail")
+        kit.advance(seconds=21)
+        if last == "cancellation":
+            for job in kit.jobs("mail"):
+                app.jobs.cancel(job.id)
+        app.jobs.resume("mail")
+        kit.advance(minutes=5)
+        (run,) = app.schedules.runs("promo")
+        assert (run.state, run.ended_unix_ms - DUE_UNIX_MS) == ("done", 20_000)
+        assert [cause.rpartition(": ")[2] for cause in alerts] == ["it was late"] * misses
 
 
 def test_delayed_jobs_neither_hold_nor_fail_a_run():
@@ -226,5 +294,6 @@ def test_the_stored_forms_of_level_9_keep_their_meaning():
     outcome = decode_outcome(root)
     assert (encode_outcome(outcome), outcome._branch.spawned) == (root, 3)
     assert run_of(decode_job(correction))._corrects.family == "promo/0000000000000001-1"
-    states = [msgspec.json.decode(line, type=RunOutcome).state for line in run_outcomes]
-    assert states == ["sending", "stopped", "partly_failed"]
+    outcomes = [msgspec.json.decode(line, type=RunOutcome) for line in run_outcomes]
+    assert [each.state for each in outcomes] == ["sending", "stopped", "partly_failed", "sending"]
+    assert outcomes[-1]._job_ended_unix_ms == DUE_UNIX_MS
