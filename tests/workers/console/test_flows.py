@@ -16,7 +16,7 @@ from coord.workers.flows.plain_values import encode_value
 from coord.workers.flows.records import SUSPENDED, Kind, Record, Status, encode_record
 from coord.workers.flows.store import FlowStore
 from coord.workers.flows.suspensions import index_op
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lifecycle.durable import FlowKeys, Mark, decode_signal, marked
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -34,17 +34,35 @@ def waiting(browser: Browser, args: dict[str, object], name: str, record: Record
     return job_id
 
 
-async def suspend(jobs: JobStore, cause: str, queue: str = "default") -> str:
+async def suspend(jobs: JobStore, cause: str, queue: str = "default", name: str = "order") -> str:
     """Store a job that is suspended until somebody decides "new", and return its id."""
-    job = marked(Job("order", {}, due_unix_ms=1 << 42), Mark(1, 0, 1, 2))
+    job = marked(Job(name, {}, due_unix_ms=1 << 42), Mark(1, 0, 1, 2))
     keys = FlowKeys(jobs.places, await jobs.enqueue(queue, job))
     record = Record(
         Kind.SUSPENSION, Status.WAITING, value=encode_value("@resolved.1"), hint=b"new",
-        function="order", cause=cause,
+        function=name, cause=cause,
     )  # fmt: skip
     stored = encode_record(record)
     await jobs.client.txn(success=[ops.put(keys.suspension, stored), index_op(keys, stored)])
     return str(keys.id)
+
+
+def test_an_acknowledgement_covers_only_the_functions_that_are_suspended(browser: Browser) -> None:
+    def reported() -> list[str]:
+        return [
+            each["scope"]
+            for each in browser.get("/api/v1/problems")
+            if each["problem"] == "suspended" and not each["acknowledged_by"]
+        ]
+
+    job = browser.call(partial(suspend, browser.jobs, "added"))
+    as_in_overview = {"about": "queue default", "problem": "suspended", "extent": [1]}
+    browser.post("/api/v1/problems/acknowledge", problems=[as_in_overview])
+    assert reported() == []
+    entry = FlowKeys(browser.jobs.places, JobId.parse(job)).suspended
+    browser.call(partial(browser.jobs.client.delete, entry))
+    browser.call(partial(suspend, browser.jobs, "added", name="refund"))
+    assert reported() == ["refund"]
 
 
 def test_all_jobs_with_one_cause_are_resolved(browser: Browser) -> None:

@@ -1,5 +1,6 @@
 """List the problems that `coord doctor` reports; add and withdraw acknowledgements."""
 
+from attrs import evolve
 from starlette.requests import Request
 
 from coord.doctor.finding import Finding, Severity, Subject
@@ -8,6 +9,8 @@ from coord.workers.console.console import console_of
 from coord.workers.console.needs import Seen
 from coord.workers.console.operation import Body, Done, operation
 from coord.workers.doctor.problems import ProblemStore, list_problems_or_refuse
+from coord.workers.flows.suspensions import suspended_groups
+from coord.workers.jobs.job_space import JobSpace
 
 
 class Problem(Seen, frozen=True, kw_only=True):
@@ -66,10 +69,22 @@ async def _plan_acknowledgement(request: Request, body: KnownProblems) -> Plan:
 async def acknowledge_problems(request: Request, body: KnownProblems) -> Done:
     """Acknowledge problems. A problem is reported again if it gets worse or happens again."""
     console = console_of(request)
+    problems = [*await _with_scopes(console.jobs.job_space, each) for each in _to_findings(body)]
     await ProblemStore(console.jobs).acknowledge(
-        _to_findings(body), body.reason, duration=body.duration_s, by=console.user
+        problems, body.reason, duration=body.duration_s, by=console.user
     )
     return Done()
+
+
+async def _with_scopes(job_space: JobSpace, problem: Finding) -> list[Finding]:
+    """Name the suspended functions of a queue, because the overview only counts their jobs.
+
+    An acknowledgement without a name would also cover a function that is suspended later.
+    """
+    if problem.problem != "suspended" or problem.scope:
+        return [problem]
+    groups = await suspended_groups(job_space, [problem.subject.name])
+    return [evolve(problem, scope=group.name) for group in groups]
 
 
 async def _plan_withdrawal(request: Request, body: SeenProblems) -> Plan:
