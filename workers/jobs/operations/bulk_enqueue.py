@@ -202,8 +202,8 @@ class _Batch:
     def __init__(self, job_space: JobSpace, new_jobs: Sequence[NewJob]) -> None:
         self._job_space = job_space
         self._built: deque[_Chunk] = deque()
-        self._models: dict[tuple[str, ...], _PreparedJob] = {}
-        """The last job that was checked with these limits."""
+        self._models: dict[tuple[tuple[str, ...], ...], _PreparedJob] = {}
+        """The last job that was checked with these limits and tags."""
         self._room_wait = RoomWait(job_space.timer)
         self._unread = iter(new_jobs)  # which may be in a file
         self._read_count = 0
@@ -332,15 +332,15 @@ class _Batch:
 
     def _prepare_job(self, index: int, new_job: NewJob) -> _PreparedJob:
         """Prepare one job, reusing the transaction of a similar job if possible."""
-        limits = new_job.job.limits
+        model_key = new_job.job.limits, new_job.job.tags
         try:
-            model = self._models.get(limits)
+            model = self._models.get(model_key)
         except TypeError:  # they are not checked yet
             model = None
         if model is None or (prepared_job := _place_like(model, index, new_job)) is None:
             if len(self._models) == _MODELS_MAX:
                 self._models.clear()
-            prepared_job = self._models[limits] = _prepare_job(self._job_space, index, new_job)
+            prepared_job = self._models[model_key] = _prepare_job(self._job_space, index, new_job)
         return prepared_job
 
     def _build_obstacle_reads(self, queues: list[str], uniques: list[str]) -> list[TxnOp]:
