@@ -1,8 +1,8 @@
 """The most frequent steps of `transitions`, for many jobs in one operation. No I/O.
 
 The jobs of an operation have the same queue. Each row is the step of one job, with the same
-condition and the same changes. If their limits or families differ, the entries under
-those are not in the rows. The operation then moves all of its jobs or none.
+condition and the same changes. Entries whose prefixes differ between the jobs, such as those of
+tags and timers, are not in the rows. The operation then moves all of its jobs or none.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -16,19 +16,25 @@ from coord.protocol.requests import (
     Compare,
     CompareResult,
     CompareTarget,
+    DeleteRange,
     ForEach,
+    Put,
     Reply,
     Txn,
+    TxnOp,
     TxnReply,
 )
 from coord.workers.jobs.calls.order import order_limit_in
 from coord.workers.jobs.families.index import FamilyKeys
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
+from coord.workers.jobs.fleet.functions import wanted_by
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.error_kinds import RetryKinds, is_retrying
 from coord.workers.jobs.lifecycle.events import EventType
 from coord.workers.jobs.lifecycle.tag_index import buckets_of
-from coord.workers.jobs.lifecycle.transitions import DueKind, due_delete
+from coord.workers.jobs.lifecycle.transitions import DueKind, due_key, retract_left
+from coord.workers.jobs.states import State
 
 ROWS_MIN = 4  # for fewer jobs, single steps cost no more
 ROWS_MAX = 128
@@ -39,6 +45,7 @@ _TAGS_MAX = 4
 _ENTRIES_MAX = 256  # per operation; nested lists share the limit of operations with their parents
 
 Bulk = ForEach | Txn
+WaitingJob = tuple[JobId, KeyValue, Job]
 RowLimits = Sequence[tuple[str, ...]]
 """The limits of each job."""
 
@@ -67,11 +74,16 @@ def admit_many(places: Places, queue: str, limits: RowLimits, parked: Sequence[K
 
 def can_end_many(job: Job) -> bool:
     """Tell whether `end_many` can finish a successful job: few indexes may list it."""
+    if job.history and (job._spawned_in or job._failing):  # an index may list it as failing
+        return False
+    return _has_simple_entries(job)
+
+
+def _has_simple_entries(job: Job) -> bool:
+    """Tell whether a job's options put it only into the indexes of a few tags and limits."""
     if job.unique or job.expires_unix_ms or job.group or job.is_durable or job.partition:
         return False
     if job.tags and len(buckets_of(job.tags)) > _TAGS_MAX:
-        return False
-    if job.history and (job._spawned_in or job._failing):  # an index may list it as failing
         return False
     return SCHEDULE_RULE not in job.headers and (not job.limits or _are_simple(job.limits))
 
@@ -119,47 +131,79 @@ def end_many(
 def with_tag_entries(
     places: Places, queue: str, op: Bulk, tags_by_item: Mapping[str, tuple[str, ...]], lease: int
 ) -> Bulk:
-    """Extend `end_many`, so that the entries in the index of tags last as long as the outcomes."""
-    entries = [
-        bucket + item.encode() for item, tags in tags_by_item.items() for bucket in buckets_of(tags)
+    """Extend an operation that ends jobs, so that their tags' entries last as long as outcomes."""
+    index = places.queue(queue).tags
+    keys = [
+        index + bucket + item.encode()
+        for item, tags in tags_by_item.items()
+        for bucket in buckets_of(tags)
     ]
-    column = Column(places.queue(queue).tags, lease=lease, delete=not lease)
-    return _all_or_none(op, _build_unconditional_ops(column, entries)) if entries else op
+    # A member would expand a `ForEach` that overwrites keys, which takes longer than these puts.
+    steps = [Put(key, b"", lease) if lease else DeleteRange(key) for key in keys]
+    return _all_or_none(op, steps) if steps else op
 
 
 def can_cancel_many(job: Job) -> bool:
-    """Tell whether `cancel_many` can end a ready or delayed job: only its timer may index it."""
-    has_entries = job.limits or job.tags or job.history or job._spawned_in or job._failing
-    return not has_entries and can_end_many(job)
+    """Tell whether `cancel_many` can end a waiting job: few indexes may list it."""
+    return not job._spawned_in and _has_simple_entries(job)
 
 
 def cancel_many(
     places: Places,
-    queue: str,
-    due_unix_ms: int | None,
-    waiting: Sequence[KeyValue],
+    state: State,
+    waiting: Sequence[WaitingJob],
     records: Sequence[bytes],
     lease: int,
+    retry_kinds: RetryKinds,
 ) -> Bulk:
-    """Build one operation that does `end_waiting` for jobs that are cancelled.
+    """Build one operation that does `end_waiting` for cancelled jobs that all have one state.
 
-    The jobs are all ready, or all delayed until `due_unix_ms`. The encoded outcomes in `records`
-    are stored only if there is a lease. It logs no events, so it does nothing while there is a
-    subscriber.
+    The encoded outcomes in `records` are stored only if there is a lease. It logs no events, so it
+    does nothing while there is a subscriber. Nor does it while similar jobs are left to other
+    workers.
     """
+    ids, kvs, jobs = zip(*waiting, strict=True)
+    queue = ids[0].queue
     queue_keys = places.queue(queue)
-    stem = JobId(queue, "")
-    source = queue_keys.ready if due_unix_ms is None else queue_keys.later
-    columns = [Column(source, delete=True)]
-    if due_unix_ms is not None:
-        columns.append(Column(due_delete(places, due_unix_ms, stem, DueKind.RUN).key, delete=True))
-    columns.append(Column(places.cancel(stem), delete=True))
+    stem = f"{queue}:".encode()
+    source = kvs[0].key.removesuffix(ids[0].item.encode())
+    columns = [Column(source, delete=True), Column(places.cancels + stem, delete=True)]
     if lease:
         columns.append(Column(queue_keys.done, tuple(records), lease))
-    fences = tuple([kv.mod_revision for kv in waiting])
-    rows = ForEach(tuple(columns), _strip_prefix(source, waiting), fences, CompareTarget.MOD)
-    subscriptions = places.subscriptions_to(EventType.JOB_CANCELLED)
-    return Txn((ops.missing(subscriptions, prefix=True),), (rows,))
+    if any(job._failing for job in jobs):
+        columns.append(Column(places.aside(queue), delete=True))
+    fences = tuple([kv.mod_revision for kv in kvs])
+    rows = ForEach(tuple(columns), _strip_prefix(source, kvs), fences, CompareTarget.MOD)
+    entries = [Column(folder + stem, delete=True) for folder in (b"/waiting/", b"/admitted/")]
+    op = _add_limit_entries(places, rows, [job.limits for job in jobs], entries)
+    tags = {job_id.item: job.tags for job_id, _, job in waiting if job.tags}
+    op = with_tag_entries(places, queue, op, tags, lease)
+    guards = [ops.missing(places.subscriptions_to(EventType.JOB_CANCELLED), prefix=True)]
+    if state is State.LATER:
+        op = _all_or_none(op, _build_delay_end_ops(places, waiting, retry_kinds))
+    elif state is State.PARKED:
+        similar_jobs = {(job.name, *job.args): job for job in jobs}.values()
+        for kind in sorted({wanted_by(job).kind for job in similar_jobs}):
+            guards += retract_left(queue_keys, kind).compare
+            guards.append(ops.missing(queue_keys.wanted + kind.encode()))
+    return Txn(tuple(guards), (op,))
+
+
+def _build_delay_end_ops(
+    places: Places, waiting: Sequence[WaitingJob], retry_kinds: RetryKinds
+) -> Iterator[ForEach]:
+    """Yield the operations that delete the timers and the error entries of delayed jobs."""
+    timers = [
+        due_key(places, job.due_unix_ms, DueKind.RUN, job_id.encode()) for job_id, _, job in waiting
+    ]
+    errors = [
+        *retry_kinds.list_keys(places, job_id, kv, job)
+        for job_id, kv, job in waiting
+        if is_retrying(job)
+    ]
+    for prefix, keys in (places.due, timers), (places.errors, errors):
+        items = [key.removeprefix(prefix) for key in keys]
+        yield from _build_unconditional_ops(Column(prefix, delete=True), items)
 
 
 def unless_counted(places: Places, queue: str, op: Bulk) -> Bulk:
@@ -207,7 +251,7 @@ def _add_limit_entries(
     return _all_or_none(rows, steps)
 
 
-def _all_or_none(op: Bulk, steps: Iterable[ForEach]) -> Txn:
+def _all_or_none(op: Bulk, steps: Iterable[TxnOp]) -> Txn:
     """Return a transaction that applies `op` and further steps, if all its rows can be applied."""
     if isinstance(op, Txn):
         return Txn(op.compare, (*op.success, *steps))

@@ -14,6 +14,7 @@ from collections.abc import Callable
 import msgspec
 
 from coord.client import ops
+from coord.protocol.model import KeyValue
 from coord.protocol.requests import DeleteRange, Put
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.fields.tracebacks import origin, short_headline
@@ -54,6 +55,21 @@ class ErrorKind(msgspec.Struct, frozen=True, array_like=True):
     def hash(self) -> str:
         """The hash that identifies this kind of error in keys."""
         return hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:16]
+
+
+class RetryKinds(msgspec.Struct, frozen=True):
+    """The hashes of all kinds of a queue's retrying jobs at a revision; 0 if they are unknown."""
+
+    hashes: tuple[str, ...] = ()
+    revision: int = 0
+
+    def list_keys(self, places: Places, job_id: JobId, kv: KeyValue, job: Job) -> list[bytes]:
+        """Return keys among which is the entry of a retrying job (`kv`), if it has one.
+
+        Deleting a few keys that do not exist takes far less time than parsing a traceback.
+        """
+        hashes = self.hashes if kv.mod_revision <= self.revision else (kind_of(job).hash,)
+        return [_entry_key(places, job_id, job, State.LATER, kind_hash) for kind_hash in hashes]
 
 
 def kind_of(job: Job) -> ErrorKind:
@@ -97,11 +113,13 @@ def _mask_variable_parts(message: str, *, keeps_quotes: bool) -> str:
 def build_index_error_op(places: Places, job_id: JobId, job: Job, state: State) -> Put:
     """Build the put that adds a DEAD or retrying (LATER) job to the error index."""
     kind = kind_of(job)
+    return ops.put(_entry_key(places, job_id, job, state, kind.hash), msgspec.json.encode(kind))
+
+
+def _entry_key(places: Places, job_id: JobId, job: Job, state: State, kind_hash: str) -> bytes:
     unix_ms = max(last_failure(job).ended_unix_ms, 0)
-    prefix = places.errors_of(job_id.queue, kind.hash) + state.value.encode()
-    return ops.put(
-        b"%s/%016x/%s" % (prefix, unix_ms, job_id.item.encode()), msgspec.json.encode(kind)
-    )
+    prefix = places.errors_of(job_id.queue, kind_hash) + state.value.encode()
+    return b"%s/%016x/%s" % (prefix, unix_ms, job_id.item.encode())
 
 
 def build_unindex_error_ops(

@@ -130,7 +130,7 @@ class Due:
 
 def due_put(places: Places, unix_ms: int, job: JobId, kind: DueKind) -> Put:
     """Build the put of a timer entry for a job whose id is known."""
-    return ops.put(_due_key(places, unix_ms, kind, str(job).encode()))
+    return ops.put(due_key(places, unix_ms, kind, str(job).encode()))
 
 
 def due_put_beside(
@@ -145,12 +145,12 @@ def due_put_beside(
         kind: what to do.
         unique: the hash of the unique key to free.
     """
-    return ops.put(_due_key(places, unix_ms, kind, stem), unique, same_sequence=True)
+    return ops.put(due_key(places, unix_ms, kind, stem), unique, same_sequence=True)
 
 
 def due_delete(places: Places, unix_ms: int, job: JobId, kind: DueKind) -> DeleteRange:
     """Build the operation that deletes a job's timer entry."""
-    return ops.delete(_due_key(places, unix_ms, kind, str(job).encode()))
+    return ops.delete(due_key(places, unix_ms, kind, str(job).encode()))
 
 
 def drop_due(places: Places, due: Due, *, stale: bool = False) -> PendingTxn:
@@ -206,7 +206,8 @@ def read_due(places: Places, kv: KeyValue) -> Due:
     return Due(kv.key, kv.mod_revision, int(digits, 16), DueKind(kind), job_id, kv.value.decode())
 
 
-def _due_key(places: Places, unix_ms: int, kind: DueKind, job: bytes) -> bytes:
+def due_key(places: Places, unix_ms: int, kind: DueKind, job: bytes) -> bytes:
+    """Return the key of a timer entry; `job` is an encoded ID, or its beginning."""
     return places.due_at(unix_ms) + kind.value.encode() + b"/" + job
 
 

@@ -18,9 +18,12 @@ from coord.protocol.requests import TxnReply
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.job import Job, JobId, encode_record
+from coord.workers.jobs.job import JobId, encode_record
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle import bulk_transitions
+from coord.workers.jobs.lifecycle.attempts import used
+from coord.workers.jobs.lifecycle.bulk_transitions import WaitingJob
+from coord.workers.jobs.lifecycle.error_kinds import RetryKinds
 from coord.workers.jobs.lifecycle.events import EventType
 from coord.workers.jobs.operations.cancellation import WAITING, build_outcome, cancelled
 from coord.workers.jobs.operations.purge import CHUNK_JOBS
@@ -31,29 +34,31 @@ from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.states import State
 
 JOBS_MIN = 8  # for fewer, the additional reads cost more than they save
+_KINDS_MAX = 6  # with more, it is faster to compute the kind of each job
+_KIND_READS_MAX = 24
 _READ_JOBS = 4 * CHUNK_JOBS
 _CHUNK_BYTES = 400_000  # of stored jobs; an outcome can have a job's arguments twice
-
-type _Found = tuple[JobStatus, Job]
 
 
 async def cancel_waiting(
     job_space: JobSpace, job_ids: Iterable[JobId], reason: str
 ) -> AsyncIterator[JobId]:
     """Cancel those of some jobs that can be cancelled together, and yield their IDs."""
-    for _, group in groupby(sorted(set(job_ids)), attrgetter("queue")):
+    for queue, group in groupby(sorted(set(job_ids)), attrgetter("queue")):
+        retry_kinds = None
         for batch in batched(group, _READ_JOBS, strict=False):
             if len(batch) < JOBS_MIN:
                 continue
             with if_permitted():
                 jobs = await _read_independent(job_space, batch)
                 needs_events = await _needs_events(job_space)
-                cancel = partial(_cancel, job_space, reason=reason, needs_events=needs_events)
+                retry_kinds = retry_kinds or await _read_retry_kinds(job_space, queue)
+                cancel = partial(_cancel, job_space, reason, retry_kinds, needs_events=needs_events)
                 for job_id in chain.from_iterable(await with_each(list(_split(jobs)), cancel)):
                     yield job_id
 
 
-async def _read_independent(job_space: JobSpace, job_ids: Sequence[JobId]) -> list[_Found]:
+async def _read_independent(job_space: JobSpace, job_ids: Sequence[JobId]) -> list[JobStatus]:
     """Read sorted jobs of one queue; return those that wait without undos, group or order key."""
     ids_by_item = {job_id.item.encode(): job_id for job_id in job_ids}
     first, *_, last = ids_by_item
@@ -61,7 +66,7 @@ async def _read_independent(job_space: JobSpace, job_ids: Sequence[JobId]) -> li
     spans = [(prefix + first, ops.key_after(prefix + last)) for prefix in prefixes]
     reads = [ops.get(start, range_end=end, count_only=True) for start, end in spans]
     counts = [reply.count for reply in range_replies(await job_space.client.txn(success=reads))]
-    jobs: list[_Found] = []
+    jobs: list[JobStatus] = []
     for state, prefix, (start, end), count in zip(WAITING, prefixes, spans, counts, strict=True):
         kvs: list[KeyValue] = []
         if count > 2 * len(job_ids):  # most jobs in this range are others
@@ -74,7 +79,7 @@ async def _read_independent(job_space: JobSpace, job_ids: Sequence[JobId]) -> li
             if job_id := ids_by_item.get(kv.key.removeprefix(prefix)):
                 status = status_from_key(job_id, state, kv)
                 if (job := status.job) and not (job.is_durable or job.group or order_limit(job)):
-                    jobs.append((status, job))
+                    jobs.append(status)
     return jobs
 
 
@@ -86,65 +91,100 @@ async def _needs_events(job_space: JobSpace) -> bool:
     return True
 
 
-def _split(jobs: Iterable[_Found]) -> Iterator[list[_Found]]:
+async def _read_retry_kinds(job_space: JobSpace, queue: str) -> RetryKinds:
+    """Find the kinds of a queue's retrying jobs, with one read for each, unless there are many."""
+    prefix = job_space.places.errors + f"{queue}/".encode()
+    later = f"{State.LATER.value}/".encode()
+    start = prefix
+    hashes: list[str] = []
+    revision = 0
+    with if_permitted():
+        for _ in range(_KIND_READS_MAX):
+            reply = await job_space.client.get(start, range_end=ops.prefix_end(prefix), limit=1)
+            revision = revision or reply.revision
+            if not reply.kvs:
+                return RetryKinds(tuple(hashes), revision)
+            key = reply.kvs[0].key
+            kind_hash = key.removeprefix(prefix).partition(b"/")[0]
+            start = b"%s%s/%s" % (prefix, kind_hash, later)
+            if key.startswith(start):
+                hashes.append(kind_hash.decode(errors="replace"))
+            if key >= start:  # otherwise it is a dead job's, and the retrying ones follow
+                start = ops.prefix_end(prefix + kind_hash + b"/")
+            if len(hashes) > _KINDS_MAX:
+                break
+    return RetryKinds()
+
+
+def _split(jobs: Iterable[JobStatus]) -> Iterator[list[JobStatus]]:
     """Divide jobs into chunks that fit into a transaction."""
-    chunk: list[_Found] = []
+    chunk: list[JobStatus] = []
     size_bytes = 0
-    for status, job in jobs:
+    for status in jobs:
         size_bytes += len(status.kv.value)
         if chunk and (len(chunk) == CHUNK_JOBS or size_bytes > _CHUNK_BYTES):
             yield chunk
             chunk = []
             size_bytes = len(status.kv.value)
-        chunk.append((status, job))
+        chunk.append(status)
     if chunk:
         yield chunk
 
 
 async def _cancel(
-    job_space: JobSpace, chunk: Sequence[_Found], reason: str, *, needs_events: bool
+    job_space: JobSpace,
+    reason: str,
+    retry_kinds: RetryKinds,
+    chunk: Sequence[JobStatus],
+    *,
+    needs_events: bool,
 ) -> list[JobId]:
-    """Cancel jobs in one transaction, and return those that were still as they had been read."""
-    singles: list[JobStatus] = []
-    groups = defaultdict[tuple[int | None, int], list[_Found]](list)
-    for status, job in chunk:
-        if (
-            needs_events
-            or status.state is State.PARKED
-            or not bulk_transitions.can_cancel_many(job)
-        ):
-            singles.append(status)
-        else:
-            due_unix_ms = job.due_unix_ms if status.state is State.LATER else None
-            groups[due_unix_ms, job.kept_ms].append((status, job))
+    """Cancel jobs in few transactions, and return those that were still as they had been read."""
+    groups = defaultdict[tuple[State, int], list[WaitingJob]](list)
+    for status in () if needs_events else chunk:
+        if (job := status.job) and bulk_transitions.can_cancel_many(job):
+            groups[status.state, job.kept_ms].append((status.id, status.kv, job))
     cancelled_ids: list[JobId] = []
-    with suppress(Refused, Misuse):
-        txns = [await cancelled(job_space, status, reason, is_requested=True) for status in singles]
-        bulk_ops = [
-            await _build_rows(job_space, jobs, reason, *key) for key, jobs in groups.items()
-        ]
-        operations = [*bulk_ops, *(txn.nested() for txn in txns)]
-        replies = iter((await send(job_space.client, job_space.places, (), operations)).replies)
-        for op, jobs in zip(bulk_ops, groups.values(), strict=True):
-            ids = (status.id for status, _ in jobs)
-            cancelled_ids += compress(ids, bulk_transitions.moved(op, next(replies)))
-        for status, reply in zip(singles, replies, strict=True):
-            if isinstance(reply, TxnReply) and reply.succeeded:
-                cancelled_ids.append(status.id)
+    for (state, kept_ms), waiting in groups.items():
+        with suppress(Refused, Misuse):
+            cancelled_ids += await _cancel_as_rows(
+                job_space, waiting, reason, state, kept_ms, retry_kinds
+            )
+    finished_ids = set(cancelled_ids)
+    if singles := [status for status in chunk if status.id not in finished_ids]:
+        with suppress(Refused, Misuse):
+            cancelled_ids += await _cancel_as_nested_txns(job_space, singles, reason)
     return cancelled_ids
 
 
-async def _build_rows(
-    job_space: JobSpace, jobs: Sequence[_Found], reason: str, due_unix_ms: int | None, kept_ms: int
-) -> bulk_transitions.Bulk:
-    """Build one operation that cancels similar jobs."""
-    lease = await job_space.leases.lease_for(kept_ms, len(jobs)) if kept_ms else 0
+async def _cancel_as_rows(
+    job_space: JobSpace,
+    waiting: Sequence[WaitingJob],
+    reason: str,
+    state: State,
+    kept_ms: int,
+    retry_kinds: RetryKinds,
+) -> Iterable[JobId]:
+    """Cancel similar jobs with one bulk operation, which may skip all if one has changed."""
+    lease = await job_space.leases.lease_for(kept_ms, len(waiting)) if kept_ms else 0
     now_unix_ms = job_space.timer.now_unix_ms()
     records = [
-        encode_record(build_outcome(status, job, reason, now_unix_ms), job) for status, job in jobs
+        encode_record(build_outcome(kv, job, used(job), reason, now_unix_ms), job)
+        for _, kv, job in waiting
     ]
-    waiting = [status.kv for status, _ in jobs]
-    queue = jobs[0][0].id.queue
-    return bulk_transitions.cancel_many(
-        job_space.places, queue, due_unix_ms, waiting, records, lease
-    )
+    op = bulk_transitions.cancel_many(job_space.places, state, waiting, records, lease, retry_kinds)
+    (reply,) = (await job_space.client.txn(success=[op])).replies
+    return compress((job_id for job_id, _, _ in waiting), bulk_transitions.moved(op, reply))
+
+
+async def _cancel_as_nested_txns(
+    job_space: JobSpace, statuses: Sequence[JobStatus], reason: str
+) -> list[JobId]:
+    """Cancel any jobs with one nested transaction for each."""
+    txns = [await cancelled(job_space, status, reason, is_requested=True) for status in statuses]
+    reply = await send(job_space.client, job_space.places, (), [txn.nested() for txn in txns])
+    return [
+        status.id
+        for status, nested_reply in zip(statuses, reply.replies, strict=True)
+        if isinstance(nested_reply, TxnReply) and nested_reply.succeeded
+    ]

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
+from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
@@ -225,7 +226,9 @@ async def cancelled(
     if is_bare and not (found.job.was_started or found.job.history or found.attempt):
         job = replace(job, _stage_note=None)  # it has had no effect, so it needs no item record
     now_unix_ms = job_space.timer.now_unix_ms()
-    outcome = build_outcome(found, job, reason, now_unix_ms, code=code, is_requested=is_requested)
+    outcome = build_outcome(
+        found.kv, job, found.attempt, reason, now_unix_ms, code=code, is_requested=is_requested
+    )
     outcome = replace(outcome, log=log, tags=() if is_bare else job.tags)
     kept_ms = job.kept_ms
     lease = await job_space.leases.lease_for(kept_ms) if kept_ms else 0
@@ -242,8 +245,9 @@ async def cancelled(
 
 
 def build_outcome(
-    found: JobStatus,
+    kv: KeyValue,
     job: Job,
+    attempt: int,
     reason: str,
     now_unix_ms: int,
     *,
@@ -254,14 +258,14 @@ def build_outcome(
     return JobOutcome(
         State.CANCELLED,
         job.name,
-        attempt=found.attempt,
+        attempt=attempt,
         cause=reason,
         cause_code=cause_codes.code_to_store(reason, code),
         created_unix_ms=job.created_unix_ms,
         ended_unix_ms=now_unix_ms,
         tags=job.tags,
         history=job.history,
-        saved_job=save_job(attempts.parked(job, found.kv)) if is_requested else None,
+        saved_job=save_job(attempts.parked(job, kv)) if is_requested else None,
     )
 
 

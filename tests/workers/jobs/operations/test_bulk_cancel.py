@@ -8,7 +8,9 @@ from coord.testing.local import LocalCluster, in_loop
 from coord.workers.actions.jobs import JobAction
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fields.names import ORDER_LIMITS
-from coord.workers.jobs.job import FLOW, Job
+from coord.workers.jobs.fleet.functions import wanted_by
+from coord.workers.jobs.job import FLOW, Attempt, Job
+from coord.workers.jobs.lifecycle.error_kinds import RetryKinds, build_index_error_op, is_retrying
 from coord.workers.jobs.lifecycle.events import EventType
 from coord.workers.jobs.operations import bulk_cancel
 from coord.workers.jobs.states import State
@@ -17,6 +19,12 @@ from coord.workers.jobs.store import JobStore
 pytestmark = pytest.mark.quick
 
 NOW, LATE = 1_800_000_000_000, 9_000_000_000_000
+
+
+def retrying(cause):
+    return {"due_unix_ms": LATE + 2, "tries": 1, "history": (Attempt(1, cause, ended_unix_ms=NOW),)}
+
+
 INDEPENDENT = [
     {},
     {"args": {"data": b"\xff"}},
@@ -27,7 +35,12 @@ INDEPENDENT = [
     {"expires_unix_ms": LATE},
     {"headers": {"trace": "1"}},
     {"limits": ("a",)},
+    {"limits": ("a", "b")},
+    {"limits": ("a",), "due_unix_ms": LATE},
     {"tags": ("customer:acme",)},
+    {"tags": ("customer:acme", "urgent"), "result_ttl_ms": 0},
+    retrying("ConnectionError: refused"),
+    retrying("OSError: status 503") | {"tags": ("customer:bolt",)},
 ]
 OTHERS = [{"group": "g"}, {"limits": (f"{ORDER_LIMITS}a",)}, {"args": {FLOW: {}}}]
 
@@ -35,7 +48,12 @@ OTHERS = [{"group": "g"}, {"limits": (f"{ORDER_LIMITS}a",)}, {"args": {FLOW: {}}
 async def make_store(kinds, count):
     store = JobStore(LocalCluster().client(), timer=mock.Mock(now_unix_ms=lambda: NOW))
     jobs = [NewJob("mail", Job("send", **options)) for options in kinds] * count
-    return store, await store.enqueue_many(jobs)
+    ids = await store.enqueue_many(jobs)
+    for job_id, new_job in zip(ids, jobs, strict=True):
+        if is_retrying(new_job.job):
+            entry = build_index_error_op(store.places, job_id, new_job.job, State.LATER)
+            await store.client.txn(success=[entry])
+    return store, ids
 
 
 async def read_contents(store):
@@ -62,6 +80,40 @@ async def test_bulk_cancellation_equals_single_ones(is_subscribed, step):
     for job_id in independent:
         await single_store.cancel(job_id, "by mistake")
     assert await read_contents(bulk_store) == await read_contents(single_store)
+
+
+@pytest.mark.parametrize("kind_count", [1, 6, 7, 30])
+@in_loop
+async def test_retrying_jobs_leave_the_error_index_without_single_steps(kind_count):
+    kinds = [retrying(f"OSError: status {500 + number}") for number in range(kind_count)]
+    store, ids = await make_store(kinds, 8)
+    dead_entry = store.places.errors_of("mail", "0" * 16) + b"dead/0/0"
+    await store.client.put(dead_entry)
+    with mock.patch.object(bulk_cancel, "_cancel_as_nested_txns", side_effect=AssertionError):
+        assert {job_id async for job_id in store._cancel_waiting(ids, "")} == set(ids)
+    entries = await store.client.get(store.places.errors, prefix=True)
+    assert [kv.key for kv in entries.kvs] == [dead_entry]
+
+
+@in_loop
+async def test_a_job_that_fails_after_the_kinds_were_read_leaves_the_error_index(monkeypatch):
+    store, ids = await make_store([retrying("OSError: status 503")], 8)
+    outdated = RetryKinds(("0" * 16,), revision=1)
+    monkeypatch.setattr(bulk_cancel, "_read_retry_kinds", mock.AsyncMock(return_value=outdated))
+    assert {job_id async for job_id in store._cancel_waiting(ids, "")} == set(ids)
+    assert not (await store.client.get(store.places.errors, prefix=True)).kvs
+
+
+@in_loop
+async def test_cancelling_left_jobs_withdraws_their_announcement():
+    store, ids = await make_store([{"limits": ("a",)}], 8)
+    queue = store.places.queue("mail")
+    kind = wanted_by(Job("send")).kind
+    keys = [queue.wanted + kind.encode(), queue.left(kind) + ids[3].item.encode()]
+    for key in keys:
+        await store.client.put(key)
+    assert {job_id async for job_id in store._cancel_waiting(ids, "")} == set(ids)
+    assert [(await store.client.get(key)).count for key in keys] == [0, 0]
 
 
 @pytest.mark.parametrize("options", [{}, {"tags": ("customer:acme",)}], ids=str)
