@@ -22,6 +22,7 @@ import math
 import shlex
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
 from weakref import WeakValueDictionary
 
@@ -171,8 +172,9 @@ class BuildView(View):
     def _is_deleted(self) -> bool:
         return self._deleted > self._published
 
-    @property
+    @cached_property
     def _status(self) -> Status:
+        """The decoded keys. They are kept until they change, because they are read every second."""
         return Status.of(self._versions.prefix, self._mirror.keys)
 
     async def _first_read(self) -> None:
@@ -212,7 +214,11 @@ class BuildView(View):
         if self._hung_ms():  # also if it has another error already
             self._wake()
 
+    def _reset(self) -> None:
+        vars(self).pop("_status", None)
+
     def _take(self, events: tuple[Event, ...]) -> None:
+        self._reset()
         if self._current and self._current.revision < self._deleted:
             self._in_use = self._replaced = self._reported = None
             self._received = 0
@@ -222,6 +228,7 @@ class BuildView(View):
             self._report()
 
     def _forked(self) -> None:
+        super()._forked()
         self._failure = ""
         self._received = 0  # connections and threads of `loaded` do not work in a child
         self._is_trying_earlier = False
