@@ -53,6 +53,7 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
         881032,  # a task of a chore gets no answer from the cluster
         881041,  # the spawned job of a run meets its deadline while there is no steward
         881188,  # the debounced spawn of a run replaces an older job, which then expires
+        9120004,  # a claim fails while a job runs that another worker had left
         57901063,
         319046234,
         320310136,

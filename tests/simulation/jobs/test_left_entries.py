@@ -4,8 +4,9 @@ import asyncio
 
 import pytest
 
-from coord.errors import ErrorCode, MaybeDone
+from coord.errors import ErrorCode, MaybeDone, Unavailable
 from coord.protocol.requests import Claim
+from coord.recipes.parts.claims import Claimer
 from coord.workers.jobs.fleet.functions import wanted_by
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
@@ -76,18 +77,28 @@ async def test_an_entry_of_a_job_that_was_claimed_in_another_way_is_deleted(monk
         assert leftovers(fleet) == []
 
 
+@pytest.mark.parametrize("lookup_fails", [False, True])
 @on_virtual_clock
-async def test_a_running_job_keeps_its_entry_when_the_answer_for_another_one_is_lost(monkeypatch):
+async def test_a_running_job_keeps_its_entry_when_the_answer_for_another_one_is_lost(
+    monkeypatch, lookup_fails
+):
     async with running_fleet(Limit(concurrency=3)) as fleet:
         job = limited("new", 5)
         at = fleet.store.places.queue("default")
         kind = wanted_by(job).kind
         loses_answer = asyncio.Event()
+        look_up = Claimer._unnoticed
+
+        async def fail_once(_claimer):
+            monkeypatch.setattr(Claimer, "_unnoticed", look_up)
+            raise Unavailable("no answer came")
 
         async def send(operations, request):
             reply = await request()
             if loses_answer.is_set() and claims_from(operations, at.left(kind)):
                 loses_answer.clear()
+                if lookup_fails:
+                    monkeypatch.setattr(Claimer, "_unnoticed", fail_once)
                 raise MaybeDone("the answer was lost", ErrorCode.LOST_ANSWER)
             return reply
 
@@ -95,10 +106,12 @@ async def test_a_running_job_keeps_its_entry_when_the_answer_for_another_one_is_
         await fleet.store.client.delete(at.taken(kind) + b"frozen")
         await add_worker_with(fleet, monkeypatch, send, slots=3)
         assert (await fleet.store.find(job_id)).state is State.RUNNING
+        (entry,) = (await fleet.store.client.get(at.taken(kind), prefix=True)).kvs
         loses_answer.set()
         await fleet.store.client.put(at.left(kind) + b"5" + b"0" * 20)  # of a job that has ended
         await take(1)
         assert not loses_answer.is_set()
+        assert [*(await fleet.store.client.get(entry.key)).kvs] == [entry]
         await fleet.revoke_claim(job_id)  # only its entry now leads to the job
         assert (await fleet.store.wait(job_id)).state is State.DONE
         await take(0.1)

@@ -260,7 +260,12 @@ class LeftJobs:
         kind = wanted.kind
         taken_prefix = queue_keys.taken(kind) + self._worker.encode() + b"/"
         claimer = Claimer(
-            self._client, self._session, queue_keys.left(kind), taken_prefix, lambda: self._guards
+            self._client,
+            self._session,
+            queue_keys.left(kind),
+            taken_prefix,
+            lambda: self._guards,
+            give_back=self._give_back_unless_used,
         )
 
         def count_claimable() -> int:
@@ -425,18 +430,27 @@ class LeftJobs:
                 lambda: self._client.txn(guards, [*txn_ops, *extra_ops, *reads], reads)
             )
             for entry, job_kv in zip(entries, map(only, reply.replies[-len(reads) :]), strict=True):
-                # The outcome of a job deletes only the entry through which the job was claimed.
-                if (
-                    job_kv
-                    and job_kv.lease == lease
-                    and not self._is_held_without(job_kv, entry.key)
-                ):
+                if job_kv and self._is_held_through(job_kv, entry):
                     self._take(job_kv, wanted, entry.key)
                 else:
                     missed_entries.append(entry)
         finally:
             self._expected.difference_update(held_keys.values())
         return missed_entries, reply.succeeded
+
+    def _is_held_through(self, job_kv: KeyValue, entry: KeyValue) -> bool:
+        """Tell whether a job was claimed through this entry, which its outcome then deletes."""
+        return job_kv.lease == self._session.lease and not self._is_held_without(job_kv, entry.key)
+
+    async def _give_back_unless_used(self, entry: KeyValue) -> None:
+        """Give back an entry that is found after a failed claim, unless its job runs here.
+
+        Another worker would miss that job and delete the entry. If this worker then died, nothing
+        would lead to the parked job.
+        """
+        job_kv = only(await self._client.get(self._at.held_by(self._worker) + _item_of(entry)))
+        if not (job_kv and self._is_held_through(job_kv, entry)):
+            await self._client.give_back(entry.key, entry.create_revision)
 
     async def _delete_if(self, guards: Sequence[Compare], entries: Sequence[KeyValue]) -> None:
         """Delete claimed entries, or give them back if a guard does not hold."""
