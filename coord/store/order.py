@@ -50,6 +50,13 @@ class OrderedKeys[K: (bytes, int)]:
         if len(fresh) > FOLD_KEYS:
             self.fold()
 
+    def add_all(self, keys: list[K]) -> None:
+        """Add new keys, and call `settle()` later; this is faster if they are nearly in order."""
+        if len(keys) < _RESORT_KEYS:
+            self.fresh.update(keys)
+        else:  # a set would shuffle them, and then they take several times as long to sort
+            self._insert(sorted(keys))
+
     def settle(self) -> None:
         """Merge the keys in `fresh` if there are many."""
         if len(self.fresh) > FOLD_KEYS:
@@ -230,6 +237,10 @@ class OrderedKeys[K: (bytes, int)]:
         """Merge the new keys into the chunks."""
         keys = sorted(self.fresh)
         self.fresh.clear()
+        self._insert(keys)
+
+    def _insert(self, keys: list[K]) -> None:
+        """Insert new keys in ascending order into the chunks."""
         greatest = self._greatest
         chunks = self._chunks
         at = 0

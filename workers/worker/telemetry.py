@@ -17,7 +17,6 @@ import time
 from collections.abc import Callable, Iterator, MutableMapping, Sequence
 from datetime import UTC, datetime
 from itertools import groupby
-from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -54,11 +53,15 @@ _NUMBERS = re.compile(r"\d+")
 _LEVELS = {State.DEAD: "error"}
 _needs_no_escape = re.compile(r"[A-Za-z0-9_.:-]+").fullmatch
 _ID_PLACEHOLDER = "<job>"
-_reported_facts = attrgetter(
-    "id.queue", "attempt", "started_unix_ms", "job.name", "job.headers", "job.created_unix_ms",
-    "job.due_unix_ms", "job.started_unix_ms", "job.snoozes",
-)  # fmt: skip
-"""Everything that counters, statistics and the log read from a held job, except its ID."""
+
+
+def _reported_facts(held: HeldJob) -> tuple[object, ...]:
+    """Return everything that counters, statistics and the log read from a job, except its ID."""
+    job = held.job
+    return (
+        held.id.queue, held.attempt, held.started_unix_ms, job.name, job.headers,
+        job.created_unix_ms, job.due_unix_ms, job.started_unix_ms, job.snoozes,
+    )  # fmt: skip
 
 
 @define

@@ -327,10 +327,10 @@ class Keyspace:
                 self._forget_origin(key, origin)
                 unclaimed.append(key)
         self.live.remove_sorted(sources)
-        self.live.fresh.update(targets)
+        self.live.add_all(targets)
         if revived:
             self.deleted.remove_sorted(sorted(revived))
-        self.deleted.fresh.update(sources)
+        self.deleted.add_all(sources)
         if any(map(_lease, prev_kvs)):
             self.origin_order.remove_sorted(unclaimed)
             self._detach(prev_kvs)
@@ -350,7 +350,7 @@ class Keyspace:
             for key in revived:
                 del self.tombstones[key]
         self.latest.update(zip(keys, new_kvs, strict=True))
-        self.live.fresh.update(keys)
+        self.live.add_all(keys)
         if lease_id:
             self._attach(lease_id, keys)
         return list(map(Change, new_kvs, prev_kvs, repeat(Cause.WRITTEN)))
@@ -392,7 +392,7 @@ class Keyspace:
         prev_kvs = sorted(filter(None, current_kvs), key=_key)
         removed = list(map(_key, prev_kvs))
         self.live.remove_sorted(removed)
-        self.deleted.fresh.update(removed)
+        self.deleted.add_all(removed)
         unclaimed = list(filter(origins.__contains__, removed))
         for key in unclaimed:
             self._forget_origin(key, origins[key])
@@ -429,7 +429,7 @@ class Keyspace:
         for source, key in zip(sources, targets, strict=True):
             origins[key] = source
             claimed[source] = (*claimed[source], key) if source in claimed else (key,)
-        self.origin_order.fresh.update(targets)
+        self.origin_order.add_all(targets)
 
     def remove_range(self, low: bytes, high: bytes | None) -> int:
         """Delete all keys of [low, high), as with `remove`; return their number."""

@@ -94,7 +94,9 @@ class Outcomes:
                     self._runaways.add(held, outcome.spawned)
                 elif outcome.fan_out:
                     self._runaways.add_fan_out(held, outcome.fan_out)
-                needs_level = _needs_newest_level(outcome) or _spawns_for_run(held, outcome)
+                needs_level = outcome.spawned and (
+                    _needs_newest_level(outcome) or _spawns_for_run(held, outcome)
+                )
                 if outcome.data_version or outcome.fan_out or needs_level:
                     held.decide(decision)
                     self._context.spawn(self._check_and_settle(held, outcome, decision))
