@@ -31,6 +31,7 @@ from coord.workers.console.responses import (
     status_of,
 )
 from coord.workers.console.schedule_titles import ScheduleTitles
+from coord.workers.jobs.activity import Source
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.operations.ids import resolved
 
@@ -151,7 +152,10 @@ class Operation:
         try:
             activity = console_of(request).jobs.activity
             is_page = TOKEN_HEADER in request.headers
-            async with activity.acting("console") if is_page else nullcontext():
+            # A record for each job would take ten times as long as a bulk action itself.
+            is_merged = is_page or self.is_paged
+            source: Source = "console" if is_page else "program"
+            async with activity.acting(source) if is_merged else nullcontext():
                 if title and token and not is_preview:
                     answer = await self._start(request, arguments, BulkAction(token, title))
                 else:

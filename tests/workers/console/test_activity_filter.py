@@ -1,8 +1,11 @@
-"""The activity log finds a schedule in every bulk change, whatever its position."""
+"""What the activity log records of bulk changes, and how it finds them."""
 
 import base64
 
 import pytest
+
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.job import Job
 
 pytestmark = pytest.mark.integration
 
@@ -21,3 +24,12 @@ def test_bulk_changes_are_found_by_their_last_schedule(browser):
     due = lines[0]["due_unix_ms"]
     assert records[2]["runs"] == {"count": 25, "first_unix_ms": due, "last_unix_ms": due}
     assert browser.get("/api/v1/activity?name=p25")["records"] == []
+
+
+def test_a_bulk_request_of_a_program_leaves_one_record(browser):
+    new_jobs = [NewJob("mail", Job("send"))] * 30
+    browser.call(lambda: browser.jobs.enqueue_many(new_jobs))
+    reply = browser.http.post("/api/v1/bulk/jobs/cancel", json={"match": {"queue": ["mail"]}})
+    assert reply.json()["done"] == 30
+    (record,) = browser.get("/api/v1/activity")["records"]
+    assert (record["action"], record["count"], record["source"]) == ("cancel", 30, "program")
