@@ -173,12 +173,16 @@ class Copies:
         finally:
             folders.remove(draft)
 
-    def remove_unused(self, newest: int) -> None:
+    def remove_unused(self, newest: int) -> int:
         """Delete the copies that no process uses, and whatever killed processes have left.
 
         The last good copy stays, as do the one in the target and that of the version `newest`.
+
+        Returns:
+            The number of copies that there were, including incomplete ones.
         """
-        for lock_path in self.folder.glob(".*.lock"):
+        lock_paths = list(self.folder.glob(".*.lock"))
+        for lock_path in lock_paths:
             name = lock_path.name.removeprefix(".").removesuffix(".lock")
             if self._is_needed(name, newest):
                 continue
@@ -190,6 +194,7 @@ class Copies:
                     self._manifest_path(name).unlink(missing_ok=True)
                     folders.remove(self.folder / name)
                     lock.delete()
+        return len(lock_paths)
 
     def remove_all(self, *, with_target: bool) -> None:
         """Delete all copies that no process uses. The caller holds the `Turn`."""

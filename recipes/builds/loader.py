@@ -124,12 +124,13 @@ class Loader:
         await on_disk(self._restore_target)
         return await self._call_load(copy, revision=0, version=0)
 
-    async def remove_unused(self, newest: int) -> None:
-        """Delete the copies that nobody needs, and log a failure."""
+    async def remove_unused(self, newest: int) -> int | None:
+        """Delete the copies that nobody needs. Return how many it found, or log a failure."""
         try:
-            await on_disk(partial(self._copies.remove_unused, newest))
+            return await on_disk(partial(self._copies.remove_unused, newest))
         except OSError as error:
             log.warning("old versions in %s were not deleted: %s", self._copies.folder, error)
+            return None
 
     async def remove_all(self, is_deleted: Callable[[], bool]) -> None:
         """Delete the target and the unused copies of a deleted build, and log a failure."""

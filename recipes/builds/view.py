@@ -60,6 +60,7 @@ REPORT_LOST_S = 300.0
 START_S = 5.0  # how long a starting view waits for the newest version before it uses a local copy
 OVERTAKE_S = 10.0  # how long a version may take, at least, before a later one replaces it
 CLEANUP_S = 30.0
+IDLE_CLEANUP_S = 600.0  # while there is only one copy, since each cleanup starts a thread
 CRASHED_PAUSE_S = 60.0
 _FETCH_HANGS = (
     "loading the newest version seems to hang: it has waited %s for the blob store, for load, "
@@ -480,5 +481,12 @@ class BuildView(View):
                 await self._until(lambda: self._deleted != deleted)
         if self._received == received:
             self._replaced = None
-        if self._published:
-            await self._loader.remove_unused(self._status.version)
+        if not (published := self._published):
+            return
+        copy_count = await self._loader.remove_unused(self._status.version)
+        if copy_count == 1 and received == published:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(IDLE_CLEANUP_S):
+                    await self._until(
+                        lambda: (self._published, self._deleted) != (published, deleted)
+                    )

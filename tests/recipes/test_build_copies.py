@@ -17,6 +17,7 @@ import pytest
 from coord.recipes import BlobStore, Build
 from coord.recipes.builds import folders
 from coord.recipes.builds import view as views
+from coord.recipes.builds.copies import Copies
 from coord.recipes.builds.load_records import LoadRecords
 from coord.testing.local import in_loop, settle
 from tests.recipes.test_build_loading import content, load
@@ -152,6 +153,26 @@ async def test_disk_use_is_bounded_and_a_version_in_use_stays(tmp_path, monkeypa
         # A version's files are deleted before its folder and its lock.
         await until_async(lambda: len(os.listdir(tmp_path / ".index.versions")) == 3)
         assert copies() == 1
+
+
+@in_loop
+async def test_a_view_that_was_idle_deletes_the_copy_of_a_replaced_version(tmp_path, monkeypatch):
+    def remove_unused(copies, newest):
+        counts.append(usual_remove_unused(copies, newest))
+        return counts[-1]
+
+    counts = []
+    usual_remove_unused = Copies.remove_unused
+    monkeypatch.setattr(Copies, "remove_unused", remove_unused)
+    monkeypatch.setattr(views, "CLEANUP_S", 0.05)
+    machine = Machine(tmp_path)
+    await machine.publish(b"first")
+    async with machine.build.follow(into=machine.into, load=load) as view:
+        await view.change()
+        await until_async(lambda: 1 in counts)
+        await machine.publish(b"second")
+        await view.change()
+        await until_async(lambda: len(list(tmp_path.glob(".index.versions/*/index"))) == 1)
 
 
 @in_loop
