@@ -71,7 +71,6 @@ class Runner:
         self.stops = PipelineStops(client, places, held, self._on_checked, self._abort)
         self.family_stops = FamilyStops(client, places, held, self._abort)
         self.gatherer = Gatherer(client, places, name, pool, timer, context.held.queue_slots, self)
-        self.family_stops = FamilyStops(client, places, held, self._abort)
         self.start_group = StartGroup()
         self.records = ClaimRecords(
             client, pool, context.timer, self.start_group, self._on_recorded
