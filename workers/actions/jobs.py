@@ -144,7 +144,8 @@ class JobAction:
 
         cancelled_ids = set[JobId]()
         if self.verb == "cancel":
-            cancelled_ids = {each async for each in jobs._cancel_waiting(ids, self._cause, self.by)}
+            results = jobs._cancel_together(ids, self._cause, now=self.skips_undos, by=self.by)
+            cancelled_ids = {job_id async for job_id, _ in results}
             ids = [job_id for job_id in ids if job_id not in cancelled_ids]
         if self.verb in ("cancel", "delete"):
             errors = await end_each(jobs.job_space, ids, try_one)

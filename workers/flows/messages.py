@@ -82,11 +82,15 @@ class Child(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Enqueue(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Enqueue the children that the call `name` has not enqueued yet; return all IDs."""
+    """Enqueue the children that the call `name` has not enqueued yet; return all IDs.
+
+    With `is_cleanup`, the function starts them to handle its cancellation.
+    """
 
     name: str
     family: str
     children: tuple[Child, ...]
+    is_cleanup: bool = False
 
 
 class Collect(msgspec.Struct, frozen=True, array_like=True, tag=5):

@@ -659,7 +659,7 @@ class Recorder:
             )
             when_taken = WhenTaken(child.when_taken)
             if descent and job.has_parent and not when_taken.prefers_later:
-                job = descent.as_child(job)
+                job = descent.as_child(job, is_cleanup=enqueue.is_cleanup)
             jobs[number] = NewJob(
                 child.queue, job, child.priority, when_taken, child.wait_max_ms,
                 note, (_build_claim_guard(held),),

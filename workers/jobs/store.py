@@ -7,8 +7,8 @@ key: with `WhenTaken.KEEP`, the second call returns the id of the first job.
 """
 
 import builtins
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import aclosing, suppress
 from functools import cache, partial
 
 from coord.aliases import Duration, refuses_bare_ms, to_ms, to_seconds
@@ -25,7 +25,6 @@ from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId, JobOutcome
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.operations import (
-    bulk_cancel,
     bulk_enqueue,
     cancellation,
     enqueue,
@@ -35,7 +34,8 @@ from coord.workers.jobs.operations import (
     wakeup,
 )
 from coord.workers.jobs.operations.ids import is_row_id, parse_job_id, resolved
-from coord.workers.jobs.operations.tag_cancellation import find_tagged_work
+from coord.workers.jobs.operations.joint_cancellation import cancel_together
+from coord.workers.jobs.operations.tag_cancellation import iter_tagged_pages
 from coord.workers.jobs.queries import descendants, listing, lookup, queues, waits
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.queues import QueueView
@@ -239,7 +239,8 @@ class JobStore:
         A durable function that has started is woken, and undoes its work first.
 
         This also stops the jobs that the job has spawned, at any depth, even if it has succeeded.
-        `continue_descendants` starts them again.
+        `continue_descendants` starts them again. Repeating the call stops only the work that was
+        continued or retried since, and never the jobs that handle the cancellation.
 
         Args:
             job_id: the job.
@@ -282,13 +283,13 @@ class JobStore:
         family, progress = await descendants.find_resumable(self.job_space, status, kind)
         await resume(self.job_space, family, progress, kind)
 
-    async def _cancel_waiting(
-        self, job_ids: Iterable[JobId], reason: str, by: str = ""
-    ) -> AsyncIterator[JobId]:
-        """Cancel some of the jobs in bulk, and yield their IDs. The others still need `cancel`."""
-        async for job_id in bulk_cancel.cancel_waiting(self.job_space, job_ids, reason):
+    async def _cancel_together(
+        self, job_ids: Collection[JobId], reason: str, *, now: bool = False, by: str = ""
+    ) -> AsyncIterator[tuple[JobId, State]]:
+        """Do `cancel_together`, and record each cancellation like `cancel`."""
+        async for job_id, state in cancel_together(self.job_space, job_ids, reason, now=now, by=by):
             await self._record_cancellation(job_id, reason, by)
-            yield job_id
+            yield job_id, state
 
     @recorded("job", "cancel")
     async def _record_cancellation(self, job_id: JobId, reason: str, by: str) -> None:
@@ -302,7 +303,8 @@ class JobStore:
 
         This also stops the jobs that they have started, even if a tagged job has finished, as long
         as its result is stored. Jobs that are enqueued during or after the call may still run.
-        After an error, some jobs may be cancelled already, and you can repeat the call.
+        After an error, some jobs may be cancelled already, and you can repeat the call. It skips
+        the jobs with which a tagged function handles its cancellation, unless you pass `now`.
 
         Returns:
             For each job that had anything to stop, what `cancel` returns.
@@ -310,10 +312,19 @@ class JobStore:
         Raises:
             Misuse: the tag is empty.
         """
-        work = await find_tagged_work(self.job_space, tag)
-        cancel_one = partial(cancellation.cancel, self.job_space, reason=reason, now=now, by=by)
-        cancel_many = partial(bulk_cancel.cancel_waiting, self.job_space, reason=reason)
-        return await work.cancel(self.job_space, cancel_one, cancel_many)
+        job_space = self.job_space
+        states: dict[JobId, State] = {}
+
+        async def cancel_if_known(job_id: JobId) -> None:
+            with suppress(UnknownJob):
+                states[job_id] = await cancellation.cancel(job_space, job_id, reason, now, by)
+
+        async for job_ids in iter_tagged_pages(job_space, tag, skips_undos=now):
+            results = cancel_together(job_space, job_ids, reason, now=now, by=by)
+            states |= {job_id: state async for job_id, state in results}
+            remaining_ids = [job_id for job_id in job_ids if job_id not in states]
+            await purge.end_each(job_space, remaining_ids, cancel_if_known)
+        return states
 
     @recorded("job")
     async def move(

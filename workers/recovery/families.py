@@ -2,6 +2,7 @@
 
 Each job returns under its old ID, and so with its old `ctx.key`, in a transaction that requires and
 deletes its entry in the family's index. A job that has succeeded has no entry, and never returns.
+The jobs obey the stops that are newer than the request.
 """
 
 from collections.abc import Sequence
@@ -12,15 +13,23 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare
+from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import NotReplayable, UnknownJob
-from coord.workers.jobs.families.index import EntryKind, FamilyKeys, job_id_in, with_new_expiry
+from coord.workers.jobs.families.index import (
+    EntryKind,
+    FamilyKeys,
+    build_reopen_op,
+    build_sweep_op,
+    job_id_in,
+    with_new_expiry,
+)
 from coord.workers.jobs.job import decode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
+from coord.workers.jobs.operations.purge import find_readable
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.recovery.restore import build_requeue_txn
@@ -47,7 +56,7 @@ class ResumeChore:
 
 
 async def _resume(tenure: Tenure, job_space: JobSpace, request: KeyValue) -> None:
-    """Enqueue the jobs that had ended before a request, unless a stop withdraws it."""
+    """Enqueue the jobs that had ended before a request, unless the root is stopped again."""
     keys = FamilyKeys(job_space.places)
     family = keys.family_in(request.key)
     is_requested = ops.modified(request.key, "==", request.mod_revision)
@@ -64,10 +73,12 @@ async def _resume(tenure: Tenure, job_space: JobSpace, request: KeyValue) -> Non
             if kind == "failed":
                 entries = await _select_failed(tenure, family, entries, wanted == "interrupted")
             if kind == "dead":
-                await with_each(entries, partial(_replay, job_space))
+                await with_each(entries, partial(_replay, job_space, request))
             else:
                 await _restore(tenure, job_space, request, entries)
-    await commit_txns(tenure, [PendingTxn((is_requested,), (ops.delete(request.key),))])
+    has_no_stops = ops.missing(keys.stop(family), prefix=True)
+    sweep = ops.txn([has_no_stops], (), [build_sweep_op(job_space.places, family)])
+    await commit_txns(tenure, [PendingTxn((is_requested,), (ops.delete(request.key), sweep))])
 
 
 async def _select_failed(
@@ -83,9 +94,9 @@ async def _select_failed(
     ]
 
 
-async def _replay(job_space: JobSpace, entry: KeyValue) -> None:
+async def _replay(job_space: JobSpace, request: KeyValue, entry: KeyValue) -> None:
     with suppress(NotReplayable, UnknownJob):  # it was purged or superseded, and remains failed
-        await replay(job_space, job_id_in(entry), force=True)
+        await replay(job_space, job_id_in(entry), force=True, resumed_revision=request.mod_revision)
 
 
 async def _restore(
@@ -97,10 +108,10 @@ async def _restore(
     has_keys = any(job and job.unique for job in (decode_job(entry.value) for entry in entries))
     for batch in [[entry] for entry in entries] if has_keys else [entries]:
         while batch:
-            txns = await with_each(batch, partial(_build_restore_txn, job_space))
+            txns = await _build_txns(job_space, request, batch)
             guarded = [PendingTxn((is_requested, *txn.compare), txn.ops) for txn in txns]
             successes = await commit_txns(tenure, guarded)
-            # Try again those for which only their queue or their unique key has changed.
+            # Try again those for which only the job, its queue or its unique key has changed.
             batch = [
                 entry
                 for entry, has_succeeded in zip(batch, successes, strict=True)
@@ -109,25 +120,67 @@ async def _restore(
             ]
 
 
-async def _build_restore_txn(job_space: JobSpace, entry: KeyValue) -> PendingTxn:
+async def _build_txns(
+    job_space: JobSpace, request: KeyValue, entries: Sequence[KeyValue]
+) -> list[PendingTxn]:
+    """Build a transaction for each entry, which enqueues its job unless that has returned already.
+
+    A role for some queues can bring a job back, but cannot update its entry.
+    """
+    job_ids = [*map(job_id_in, entries)]
+    receipt_keys = [*map(job_space.places.restored, job_ids)]
+    receipts = await read_keys(job_space.client, receipt_keys)
+    statuses = {status.id: status async for status in find_readable(job_space, job_ids)}
+
+    async def build(index: int) -> PendingTxn:
+        entry, receipt, status = entries[index], receipts[index], statuses.get(job_ids[index])
+        returned_revision = receipt.mod_revision if receipt else 0
+        if status is not None and status.state not in (State.CANCELLED, State.EXPIRED):
+            txn = _build_correction_txn(job_space, entry, status)
+        elif returned_revision > entry.mod_revision:
+            txn = PendingTxn((), _build_replacement_ops(job_space, entry, "cancelled"))
+        else:
+            txn = await _build_restore_txn(job_space, request, entry)
+        has_not_returned = ops.modified(receipt_keys[index], "==", returned_revision)
+        return PendingTxn((_is_unchanged(entry), has_not_returned, *txn.compare), txn.ops)
+
+    return await with_each(range(len(entries)), build)
+
+
+async def _build_restore_txn(job_space: JobSpace, request: KeyValue, entry: KeyValue) -> PendingTxn:
     """Build the transaction that enqueues a kept job, or that cancels it if its key is taken."""
-    job_id = job_id_in(entry)
     if (job := decode_job(entry.value)) is not None:
         job = replace(attempts.reset(job), started_unix_ms=0, was_claimed=False)
         job = with_new_expiry(job, job_space.timer.now_unix_ms())
         with suppress(NotReplayable):
-            status = JobStatus(job_id, State.CANCELLED, entry)
-            txn = await build_requeue_txn(job_space, status, job, force=True)
-            return PendingTxn((_is_unchanged(entry), *txn.compare), txn.ops)
+            status = JobStatus(job_id_in(entry), State.CANCELLED, entry)
+            return await build_requeue_txn(
+                job_space, status, job, force=True, resumed_revision=request.mod_revision
+            )
+    return PendingTxn((), _build_replacement_ops(job_space, entry, "cancelled"))
+
+
+def _build_correction_txn(job_space: JobSpace, entry: KeyValue, status: JobStatus) -> PendingTxn:
+    """Build the transaction that replaces an outdated entry with the one for its job's state."""
+    if status.job is not None and status.state is not State.DEAD:
+        steps = (build_reopen_op(job_space.places, status.id.encode(), status.job),)
+        return PendingTxn((_is_unchanged(status.kv),), (ops.delete(entry.key), *steps))
+    kinds: tuple[EntryKind, ...] = ("dead",) if status.state is State.DEAD else ()
+    return PendingTxn((_is_unchanged(status.kv),), _build_replacement_ops(job_space, entry, *kinds))
+
+
+def _build_replacement_ops(
+    job_space: JobSpace, entry: KeyValue, *new_kinds: EntryKind
+) -> tuple[TxnOp, ...]:
     keys = FamilyKeys(job_space.places)
     family = keys.family_in(entry.key)
-    steps = (
+    encoded_id = job_id_in(entry).encode()
+    return (
         ops.delete(entry.key),
-        ops.delete(keys.entries(family, "interrupted") + job_id.encode()),
-        ops.delete(keys.entries(family, "background") + job_id.encode()),
-        ops.put(keys.entries(family, "cancelled") + job_id.encode()),
+        ops.delete(keys.entries(family, "interrupted") + encoded_id),
+        ops.delete(keys.entries(family, "background") + encoded_id),
+        *(ops.put(keys.entries(family, kind) + encoded_id) for kind in new_kinds),
     )
-    return PendingTxn((_is_unchanged(entry),), steps)
 
 
 def _is_unchanged(entry: KeyValue) -> Compare:

@@ -167,9 +167,11 @@ async def plan_restore(
 
 
 async def build_requeue_txn(
-    job_space: JobSpace, job_status: JobStatus, job: Job, *, force: bool
+    job_space: JobSpace, job_status: JobStatus, job: Job, *, force: bool, resumed_revision: int = 0
 ) -> PendingTxn:
     """Build the transaction that puts a job back into its queue, with its unique key.
+
+    The job passes the stops of its family up to `resumed_revision`; by default, all present ones.
 
     Raises:
         NotReplayable: another job has the key; or, without `force`, the job has expired or is no
@@ -193,7 +195,7 @@ async def build_requeue_txn(
         unique_key_txn = await _build_unique_key_txn(job_space, job_status.id, job)
     limit = await job_space.client.get(job_space.places.queue(job_status.id.queue).limit)
     if job._spawned_in:
-        job = replace(job, _resumed_revision=limit.revision)
+        job = replace(job, _resumed_revision=resumed_revision or limit.revision)
     txn = put_back(job_space.places, job_status.id, job, now_unix_ms, queue_limited=bool(limit.kvs))
     txn_ops = [*unique_key_txn.ops, *txn.ops]
     if job.is_durable and debounce_limit_in(job.limits):

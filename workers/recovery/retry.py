@@ -31,8 +31,18 @@ from coord.workers.pipelines.job_repair import retry_job
 from coord.workers.schedules.edits.retries import find_retry_objection
 
 
-async def replay(job_space: JobSpace, job_id: JobId, by: str = "", *, force: bool = False) -> None:
-    """Put a dead, suspended or retrying job back into its queue; see `JobStore.replay`."""
+async def replay(
+    job_space: JobSpace,
+    job_id: JobId,
+    by: str = "",
+    *,
+    force: bool = False,
+    resumed_revision: int = 0,
+) -> None:
+    """Put a dead, suspended or retrying job back into its queue; see `JobStore.replay`.
+
+    The job passes the stops of its family up to `resumed_revision`; by default, all present ones.
+    """
     for _ in range(TRIES_MAX):
         job_status = await find_moved(job_space, job_id)
         job_id = job_status.id
@@ -67,8 +77,8 @@ async def replay(job_space: JobSpace, job_id: JobId, by: str = "", *, force: boo
             # A run may wait for a worker again. A durable function must be able to finish.
             keeps_expiry = bool(guards) and not job_status.job.is_durable
             expires_unix_ms = job_status.job.expires_unix_ms if keeps_expiry else 0
-            if job_status.job._spawned_in:  # a retry passes the stops of its family
-                revision = (await job_space.client.txn()).revision
+            if job_status.job._spawned_in:
+                revision = resumed_revision or (await job_space.client.txn()).revision
                 job_status = evolve(
                     job_status, job=replace(job_status.job, _resumed_revision=revision)
                 )

@@ -127,7 +127,9 @@ async def _merge_additions(tenure: Tenure, family: str) -> None:
         first_key = min(kvs)
         records = [msgspec.json.decode(kv.value, type=Added) for kv in kvs.values()]
         merged = Added(
-            sum(added.jobs for added in records), min(added.unix_ms for added in records)
+            sum(added.jobs for added in records),
+            min(added.unix_ms for added in records),
+            any(added.is_deep for added in records),
         )
         steps = (
             ops.put(first_key, msgspec.json.encode(merged)),

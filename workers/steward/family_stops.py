@@ -15,7 +15,7 @@ from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.families.index import FamilyKeys, Stops, job_id_in
-from coord.workers.jobs.families.stops import stop_branch
+from coord.workers.jobs.families.stops import stop_branches
 from coord.workers.jobs.job_space import TRIES_MAX
 from coord.workers.jobs.keys import STOP_REQUEST
 from coord.workers.jobs.lifecycle.durable import job_under
@@ -67,7 +67,7 @@ async def _store_stop(tenure: Tenure, request: KeyValue) -> None:
         and (branch := find_branch(status))
         and (await tenure.client.txn([is_requested])).succeeded
     ):
-        await stop_branch(tenure.job_space, branch, request.value.decode(errors="replace"))
+        await stop_branches(tenure.job_space, [branch], request.value.decode(errors="replace"))
     await commit_txns(tenure, [PendingTxn((is_requested,), (ops.delete(request.key),))])
 
 

@@ -1,6 +1,6 @@
 """`coord job cancel`, `retry` and `delete`."""
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 
 import click
 
@@ -17,11 +17,12 @@ from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_result, write_out
 from coord.errors import Refused
+from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.families.stops import select_kind
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.purge import end_each
-from coord.workers.jobs.operations.tag_cancellation import find_tagged_work
+from coord.workers.jobs.operations.tag_cancellation import iter_tagged_pages
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -67,30 +68,28 @@ async def cancel(
     if sum(map(bool, (job_ids, queue, tag is not None))) != 1:
         raise click.UsageError("pass job IDs, or use --all-of QUEUE or --tag TAG")
 
-    async def cancel_one(job_id: JobId) -> State:
-        state = await store.cancel(job_id, reason, now=now)
-        _print_state(job_id, state, form)
-        return state
+    async def cancel_one(job_id: JobId) -> None:
+        try:
+            _print_state(job_id, await store.cancel(job_id, reason, now=now), form)
+        except UnknownJob:
+            if tag is None:
+                raise
 
-    async def cancel_many(ids: Sequence[JobId]) -> AsyncIterator[JobId]:
-        async for job_id in store._cancel_waiting(ids, reason):
-            _print_state(job_id, State.CANCELLED, form)
-            yield job_id
-
+    pages = [list(job_ids)]
     if tag is not None:
-        work = await find_tagged_work(store.job_space, tag)
-        found = [*work.parents, *work.others]
-        await confirm_for_jobs(store.job_space, found, yes, "cancel", skips_undos=now)
-        await work.cancel(store.job_space, cancel_one, cancel_many)
-        return
-    wanted = list(job_ids)
-    if queue:
-        for state in (State.RUNNING, *WAITING):
-            wanted += [status.id async for status in store.every(queue, state)]
+        pages = [page async for page in iter_tagged_pages(store.job_space, tag, skips_undos=now)]
+    elif queue:
+        states = (State.RUNNING, *WAITING)
+        pages = [[status.id for state in states async for status in store.every(queue, state)]]
+    if not job_ids:
+        wanted = [*page for page in pages]
         await confirm_for_jobs(store.job_space, wanted, yes, "cancel", skips_undos=now)
-    cancelled_ids = {job_id async for job_id in cancel_many(wanted)}
-    remaining_ids = [job_id for job_id in wanted if job_id not in cancelled_ids]
-    await end_each(store.job_space, remaining_ids, cancel_one)
+    for page in pages:
+        remaining_ids = dict.fromkeys(page)
+        async for job_id, state in store._cancel_together(page, reason, now=now):
+            del remaining_ids[job_id]
+            _print_state(job_id, state, form)
+        await end_each(store.job_space, [*remaining_ids], cancel_one)
 
 
 @click.command(name="continue")

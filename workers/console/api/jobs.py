@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
-from functools import partial
 from typing import Annotated, Any, Literal, NotRequired, cast, get_args
 
 import msgspec
@@ -26,7 +25,7 @@ from coord.workers.actions.plan import Change, Plan
 from coord.workers.child_protocol import SNOOZE_LOG_CHARS_MAX
 from coord.workers.console.api.flows import read_journal_json
 from coord.workers.console.api.job_results import Id, JobState
-from coord.workers.console.api.tag_cancellation import TagCancellation, was_counted
+from coord.workers.console.api.tag_cancellation import was_counted
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.match import JobFilter, Match
 from coord.workers.console.operation import After, Body, Done, JsonObject, Operation, operation
@@ -57,6 +56,7 @@ from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.operations.purge import CHUNK_JOBS, must_end_newest_first
+from coord.workers.jobs.operations.tag_cancellation import TagCancellation
 from coord.workers.jobs.queries.descendants import as_report, count_spawned, has_work_to_stop
 from coord.workers.jobs.queries.error_details import is_waiting_for_retry, message_of
 from coord.workers.jobs.queries.listing import Page
@@ -466,7 +466,7 @@ async def _plan_for_match(request: Request, action: JobAction, match: Match, rev
 
     async def find_page(after: str, until_revision: int) -> tuple[Sequence[JobStatus], str]:
         if action.verb == "cancel" and match.tag:
-            page = await _cancel_by_tag(console, wanted).find_newest(COUNT_JOBS, after)
+            page = await (await _cancel_by_tag(console, wanted)).find_newest(COUNT_JOBS, after)
         else:
             page = await _search(console, wanted, APPLIES[action.verb], COUNT_JOBS, after)
         return await _keep_counted(job_space, action, wanted, page, until_revision), page.after
@@ -502,7 +502,7 @@ async def _find_jobs_to_change(
     For a cancel or delete, the jobs selected by `must_end_newest_first` come first, newest first.
     """
     if action == "cancel" and wanted.match.tag:
-        return await _cancel_by_tag(console, wanted).find_page(ACT_JOBS, after)
+        return await (await _cancel_by_tag(console, wanted)).find_page(ACT_JOBS, after)
     # A search by tag is newest first anyway. Only cursors from `search` contain "/".
     if action not in _ACTIONS_THAT_END_JOBS or wanted.match.tag or "/" in after:
         return await _search(console, wanted, APPLIES[action], ACT_JOBS, after)
@@ -529,10 +529,13 @@ async def _find_jobs_to_change(
     )
 
 
-def _cancel_by_tag(console: Console, wanted: JobFilter) -> TagCancellation:
+async def _cancel_by_tag(console: Console, wanted: JobFilter) -> TagCancellation:
     """It searches all states, because the jobs that a finished job has started are stopped too."""
-    search_all = partial(_search, console, wanted, frozenset(State))
-    return TagCancellation(console.jobs.job_space, search_all)
+    match = wanted.match
+    queues = sorted(match.queue or await console.jobs.queues())
+    return TagCancellation(
+        console.jobs.job_space, match.tag, queues, match.states, wanted, wanted.may_match
+    )
 
 
 async def _keep_counted(

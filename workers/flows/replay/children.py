@@ -306,7 +306,8 @@ class Children:
             yield from self._run.begin(call, is_lazy=True)
             record = self._run.pending(call, record, 0)
             yield from self._run.begin(call)
-            answer: Answer = yield Enqueue(call.name, family, children)
+            is_cleanup = self._run.cancellation.was_raised
+            answer: Answer = yield Enqueue(call.name, family, children, is_cleanup)
             delete_notes = Change(Edit.DELETE_PREFIX, f"{NOTES}{call.name}/")
             if answer.taken_by:
                 error = str(DuplicateJob(JobId.parse(answer.taken_by)))

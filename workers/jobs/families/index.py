@@ -28,7 +28,7 @@ outside a run counts its own spawns in its outcome. If they all succeed, nothing
 FAMILY is empty for a fan-out whose jobs join none.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Annotated, Literal
 
 import msgspec
@@ -39,7 +39,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, TxnOp
 from coord.workers.jobs.families.membership import CHILDREN, is_run_key
 from coord.workers.jobs.fields import cause_codes
-from coord.workers.jobs.fields.lineage import Branch
+from coord.workers.jobs.fields.lineage import Ancestors, Branch, cleanup_of, ids_in, is_deep
 from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import Job, JobId, JobOutcome, encode_job
@@ -64,11 +64,15 @@ type Stops = Mapping[bytes, KeyValue]
 _Folder = Literal["job", "added", "stop", "sweep", "review", "resume", "fan-out", "page"]
 
 
-class Added(msgspec.Struct, frozen=True):
-    """A number of jobs that were added to a family, and when the first of them was."""
+class Added(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A number of jobs that were added to a family, and when the first of them was.
+
+    With `is_deep`, some of them may not list all their ancestors.
+    """
 
     jobs: int
     unix_ms: int
+    is_deep: Annotated[bool, Since(9, is_optional=True)] = False
 
 
 class Pace(msgspec.Struct, frozen=True):
@@ -160,10 +164,10 @@ class FamilyKeys:
         return self.stop(branch.family, *branch.ancestors[-1:])
 
     def find_stop(
-        self, stops: Stops, family: str, ancestors: Sequence[str], resumed_revision: int
+        self, stops: Stops, family: str, ancestors: Ancestors, resumed_revision: int
     ) -> KeyValue | None:
         """Return a stop that applies to a member with these fields; None if there is none."""
-        for member in ("", *ancestors):
+        for member in ids_in(ancestors) if cleanup_of(ancestors) else ("", *ancestors):
             stop = stops.get(self.stop(family, member))
             if stop is not None and stop.mod_revision > resumed_revision:
                 return stop
@@ -219,9 +223,11 @@ def with_new_expiry(job: Job, resumed_unix_ms: int) -> Job:
     )
 
 
-def build_added_op(places: Places, family: str, jobs: int, now_unix_ms: int) -> Put:
+def build_added_op(
+    places: Places, family: str, jobs: int, now_unix_ms: int, ancestors: Ancestors = ()
+) -> Put:
     """Build the operation that adds jobs to a family's total."""
-    record = msgspec.json.encode(Added(jobs, now_unix_ms))
+    record = msgspec.json.encode(Added(jobs, now_unix_ms, is_deep(ancestors)))
     return ops.put(FamilyKeys(places).added(family), record, sequence=True)
 
 
@@ -245,7 +251,7 @@ def build_enqueue_ops(places: Places, job: Job, id_stem: bytes) -> list[Put]:
     entry = build_open_op(places, job, id_stem)
     if not job._spawned_in.startswith(CHILDREN):
         return [entry]
-    record = msgspec.json.encode(Added(1, job.created_unix_ms))
+    record = msgspec.json.encode(Added(1, job.created_unix_ms, is_deep(job._lineage.ancestors)))
     return [entry, ops.put(FamilyKeys(places).added(job._spawned_in), record, same_sequence=True)]
 
 
@@ -292,7 +298,15 @@ def build_end_op(places: Places, encoded_id: bytes, job: Job, outcome: JobOutcom
         entries["background"] = b""
     for kind, value in entries.items():
         steps.append(ops.put(keys.entries(job._spawned_in, kind) + encoded_id, value))
-    return ops.txn([ops.exists(open_key(places, job, encoded_id))], steps)
+    key = open_key(places, job, encoded_id)
+    if not job._resumed_revision:
+        return ops.txn([ops.exists(key)], steps)
+    # A role for some queues can retry the job, but leaves the entries of its earlier end.
+    old_keys = {kind: keys.entries(job._spawned_in, kind) + encoded_id for kind in ENDED_KINDS}
+    steps += [ops.delete(old_key) for kind, old_key in old_keys.items() if kind not in entries]
+    if _open_value(job):
+        steps.insert(0, ops.txn([ops.missing(key)], [build_review_op(places, job._spawned_in)]))
+    return ops.txn([*map(ops.missing, (key, *old_keys.values()))], (), steps)
 
 
 def build_last_end_ops(places: Places, ends: Iterable[tuple[Job, JobOutcome]]) -> list[TxnOp]:

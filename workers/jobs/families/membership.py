@@ -13,7 +13,14 @@ A member names at most eight ancestors, so a chain of spawns makes no record gro
 from msgspec.structs import replace
 
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
-from coord.workers.jobs.fields.lineage import ANCESTORS_MAX, NO_LINEAGE, Branch, Lineage
+from coord.workers.jobs.fields.lineage import (
+    NO_LINEAGE,
+    Branch,
+    Lineage,
+    begin_cleanup,
+    is_deep,
+    with_parent,
+)
 from coord.workers.jobs.job import Job, JobId, enqueued_revision
 from coord.workers.jobs.run_info import is_shared_by_runs, run_of
 
@@ -75,7 +82,7 @@ def branch_of(job_id: str, job: Job) -> Branch:
             return Branch(run)
     elif not job._spawned_in or is_shared_by_runs(job):
         return Branch(job_family(own_id))
-    ancestors = (*job._lineage.ancestors, own_id)[-ANCESTORS_MAX:]
+    ancestors = with_parent(job._lineage.ancestors, own_id)
     return Branch(run or job._spawned_in.removeprefix(CHILDREN), ancestors)
 
 
@@ -84,6 +91,7 @@ class Descent:
 
     def __init__(self, parent_id: str, parent: Job, claim_token: int) -> None:
         self.branch = branch = branch_of(parent_id, parent)
+        self._parent_id = parent_id
         self._lineage = NO_LINEAGE
         self.resumed_revision = 0
         """The new jobs pass the stops up to this revision."""
@@ -91,7 +99,7 @@ class Descent:
             since_unix_ms = parent._lineage.since_unix_ms or parent.created_unix_ms
             self._lineage = Lineage(branch.ancestors, since_unix_ms, parent._lineage.is_background)
             self.resumed_revision = parent._resumed_revision
-            if parent.has_parent:  # one that is newer than a stop handles the cancellation
+            if parent.has_parent:  # one that is newer than a stop belongs to a redo or a retry
                 self.resumed_revision = enqueued_revision(parent_id.partition(":")[2].encode())
         elif parent.is_durable and not is_run_key(branch.family):
             # A function that is redone after a cancellation starts new work.
@@ -106,15 +114,17 @@ class Descent:
             _resumed_revision=self.resumed_revision,
         )
 
-    def as_child(self, job: Job) -> Job:
-        """Return the child of a durable function as a member."""
-        return replace(job, _spawned_in=CHILDREN + self.branch.family, _lineage=self._lineage)
+    def as_child(self, job: Job, *, is_cleanup: bool) -> Job:
+        """Return the child of a durable function as a member; see `begin_cleanup`."""
+        lineage = self._lineage
+        if is_cleanup:
+            lineage = lineage._replace(ancestors=begin_cleanup(self._parent_id))
+        return replace(job, _spawned_in=CHILDREN + self.branch.family, _lineage=lineage)
 
     def _lineage_of(self, job: Job) -> Lineage:
         lineage = self._lineage
         is_long_chain = (
-            len(lineage.ancestors) == ANCESTORS_MAX
-            and job.created_unix_ms - lineage.since_unix_ms > CHAIN_MS
+            is_deep(lineage.ancestors) and job.created_unix_ms - lineage.since_unix_ms > CHAIN_MS
         )
         if is_long_chain or job.due_unix_ms > job.created_unix_ms:
             return lineage._replace(is_background=True)

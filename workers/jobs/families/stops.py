@@ -5,20 +5,26 @@ which it applies, and the steward enqueues none from a fan-out. The steward then
 that are in their queues. The index keeps a copy of each, from which it can be resumed.
 
 A stop applies to the members that list its job as an ancestor, unless they were resumed after it.
+The jobs with which a durable function handles its cancellation list neither it nor its ancestors.
+Repeating a stop therefore affects only the work that a person has resumed since.
 """
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence, Set
 from itertools import batched
 
 import msgspec
 
 from coord.client import ops
 from coord.errors import Misuse
+from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import Pages, read_each
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.families.counts import RunProgress, Space
 from coord.workers.jobs.families.index import (
+    Added,
     FamilyKeys,
     Pace,
     ResumeKind,
@@ -28,7 +34,7 @@ from coord.workers.jobs.families.index import (
     job_id_in,
 )
 from coord.workers.jobs.families.membership import CHILDREN, is_run_key
-from coord.workers.jobs.fields.lineage import ANCESTORS_MAX, Branch
+from coord.workers.jobs.fields.lineage import Ancestors, Branch, cleanup_of, ids_in, is_deep
 from coord.workers.jobs.job import JobId, decode_job, decode_outcome, enqueued_revision
 from coord.workers.jobs.keys import Places
 
@@ -36,83 +42,128 @@ PAGE_ENTRIES = 128
 _PASSES_MAX = 100
 
 
-def build_stop_ops(places: Places, branch: Branch, reason: str) -> list[TxnOp]:
-    """Build the operations that stop a branch, and ask the steward to cancel its waiting jobs."""
+def build_stop_ops(places: Places, branches: Sequence[Branch], reason: str) -> list[TxnOp]:
+    """Build the operations that stop branches of one family, and ask the steward for a sweep."""
     keys = FamilyKeys(places)
-    return [
-        ops.put(keys.stop_of(branch), reason),
-        build_sweep_op(places, branch.family),
-        ops.delete(keys.resumes(branch.family), prefix=True),
-    ]
+    family = branches[0].family
+    steps: list[TxnOp] = [ops.put(keys.stop_of(branch), reason) for branch in branches]
+    steps.append(build_sweep_op(places, family))
+    # Other branches still need a pending request. The jobs that it enqueues obey the newer stop.
+    if not all(branch.ancestors for branch in branches):
+        steps.append(ops.delete(keys.resumes(family), prefix=True))
+    return steps
 
 
-async def stop_branch(space: Space, branch: Branch, reason: str) -> bool:
-    """Stop the jobs that a job has started; return False if its family has nothing to stop."""
+async def stop_branches(space: Space, branches: Iterable[Branch], reason: str) -> bool:
+    """Stop the jobs that some jobs have started; False if their families have nothing to stop."""
+    by_family = defaultdict[str, set[Ancestors]](set)
+    for branch in branches:
+        by_family[branch.family].add(branch.ancestors)
+    results = await with_each(
+        [*by_family], lambda family: _stop_in_family(space, family, by_family[family], reason)
+    )
+    return any(results)
+
+
+async def _stop_in_family(space: Space, family: str, lineages: Set[Ancestors], reason: str) -> bool:
     keys = FamilyKeys(space.places)
-    family = branch.family
+    if () in lineages:  # the stop of the root applies to all other branches, except for cleanups
+        lineages = {(), *filter(cleanup_of, lineages)}
     prefixes = (
         keys.entries(family, "open"),
+        keys.entries(family, "dead"),  # which remains if a role for some queues retries the job
         keys.entries(CHILDREN + family, "open"),
         keys.fan_outs(family),
         keys.resumes(family),
     )
     is_idle = [ops.missing(prefix, prefix=True) for prefix in prefixes]
-    stop_ops = build_stop_ops(space.places, branch, reason)
-    if (await space.client.txn(is_idle, (), stop_ops)).succeeded:
-        return False
-    if branch.ancestors:
-        await _stop_distant_descendants(space, branch, reason)
+    for some in batched(sorted(lineages), PAGE_ENTRIES, strict=False):
+        stop_ops = build_stop_ops(space.places, [Branch(family, each) for each in some], reason)
+        if (await space.client.txn(is_idle, (), stop_ops)).succeeded:
+            return False
+    members = {ancestors[-1] for ancestors in lineages if ancestors}
+    if members and await _has_deep_members(space, family):
+        await _stop_distant_descendants(space, family, members, reason)
     return True
 
 
-async def _stop_distant_descendants(space: Space, branch: Branch, reason: str) -> None:
-    """Add stops for the descendants that are too deep to list the stopped job as an ancestor."""
+async def _has_deep_members(space: Space, family: str) -> bool:
     keys = FamilyKeys(space.places)
-    stopped = {branch.ancestors[-1]}
+    reads = [ops.get(keys.added(name), prefix=True) for name in (family, CHILDREN + family)]
+    kvs = (*reply.kvs for reply in await read_each(space.client, reads))
+    return any(msgspec.json.decode(kv.value, type=Added).is_deep for kv in kvs)
+
+
+async def _stop_distant_descendants(
+    space: Space, family: str, members: Set[str], reason: str
+) -> None:
+    """Add stops for the descendants that are too deep to list a stopped member as an ancestor."""
+    stopped = {*members}
+    first_revision = min(map(_revision_of, members))
     verdicts: dict[str, bool] = {}
     for _ in range(_PASSES_MAX):  # a fast chain may advance between a read and its stop
         parents = {
             ancestors[-1]
-            for ancestors in await _read_unfinished_lineages(space, branch.family)
-            if stopped.isdisjoint(ancestors)
-            and await _descends_from(space, ancestors, branch.ancestors[-1], verdicts)
+            for ancestors in await _read_unfinished_lineages(space, family)
+            # The jobs that a running member starts do not list its oldest ancestor.
+            if is_deep(ancestors)
+            and stopped.isdisjoint(ids_in(ancestors)[1:])
+            and await _descends_from(space, ancestors, members, first_revision, verdicts)
         }
         if not parents:
             return
         stopped |= parents
         for some in batched(sorted(parents), PAGE_ENTRIES, strict=False):
-            puts = [ops.put(keys.stop(branch.family, parent), reason) for parent in some]
-            await space.client.txn(success=[*puts, build_sweep_op(space.places, branch.family)])
+            branches = [Branch(family, (parent,)) for parent in some]
+            await space.client.txn(success=build_stop_ops(space.places, branches, reason))
 
 
-async def _read_unfinished_lineages(space: Space, family: str) -> set[tuple[str, ...]]:
-    """Return the lists of ancestors of a family's unfinished members and fan-outs."""
+async def _read_unfinished_lineages(space: Space, family: str) -> set[Ancestors]:
+    """Return the ancestors of the fan-outs, and of the members that wait, run or may be resumed."""
     keys = FamilyKeys(space.places)
-    lineages: set[tuple[str, ...]] = set()
+    lineages: set[Ancestors] = set()
     async for page in Pages(space.client, keys.fan_outs(family), limit=PAGE_ENTRIES):
         lineages.update(decode_fan_out(kv.value).ancestors for kv in page.kvs)
-    for name in (CHILDREN + family, family):
-        async for page in Pages(space.client, keys.entries(name, "open"), limit=PAGE_ENTRIES):
+    prefixes = [keys.entries(CHILDREN + family, "open"), keys.entries(family, "open")]
+    if (await space.client.get(keys.resumes(family), prefix=True)).kvs:
+        # First, so that a job is not missed while the steward enqueues it.
+        prefixes.insert(0, keys.entries(family, "dead"))
+        for prefix in (keys.entries(family, "stopped"), keys.entries(family, "failed")):
+            async for page in Pages(space.client, prefix, limit=PAGE_ENTRIES):
+                lineages.update(_iter_lineages(page.kvs))
+    for prefix in prefixes:
+        async for page in Pages(space.client, prefix, limit=PAGE_ENTRIES):
             reads = []
             for job_id in map(job_id_in, page.kvs):
                 queue = space.places.queue(job_id.queue)
                 item = job_id.item.encode()
                 reads += [ops.get(place + item) for place in (queue.ready, queue.parked)]
                 reads += [ops.claimed(place + item) for place in (queue.ready, queue.parked)]
-                reads.append(ops.get(queue.later + item))
-            kvs = (*reply.kvs for reply in await read_each(space.client, reads))
-            lineages.update(job._lineage.ancestors for kv in kvs if (job := decode_job(kv.value)))
+                reads += [ops.get(place + item) for place in (queue.later, queue.dead)]
+            for reply in await read_each(space.client, reads):
+                lineages.update(_iter_lineages(reply.kvs))
     return lineages
 
 
+def _iter_lineages(kvs: Iterable[KeyValue]) -> Iterator[Ancestors]:
+    return (job._lineage.ancestors for kv in kvs if (job := decode_job(kv.value)))
+
+
 async def _descends_from(
-    space: Space, ancestors: Sequence[str], job_id: str, verdicts: dict[str, bool]
+    space: Space,
+    ancestors: Ancestors,
+    members: Set[str],
+    first_revision: int,
+    verdicts: dict[str, bool],
 ) -> bool:
-    """Follow the outcomes of ancestors up to a job. `verdicts` has the results for those seen."""
+    """Follow the outcomes of ancestors up to one of some members.
+
+    `first_revision` is that of the oldest member. `verdicts` has the results for the jobs seen.
+    """
     visited = []
-    while job_id not in ancestors:
-        oldest = ancestors[0] if len(ancestors) == ANCESTORS_MAX else ""
-        if not oldest or oldest in verdicts or _revision_of(oldest) < _revision_of(job_id):
+    while members.isdisjoint(ancestors):
+        oldest = ids_in(ancestors)[0] if is_deep(ancestors) else ""
+        if not oldest or oldest in verdicts or _revision_of(oldest) < first_revision:
             is_descendant = verdicts.get(oldest, False)
             break
         visited.append(oldest)
@@ -123,7 +174,7 @@ async def _descends_from(
     return is_descendant
 
 
-async def _read_ancestors(space: Space, job_id: JobId) -> tuple[str, ...]:
+async def _read_ancestors(space: Space, job_id: JobId) -> Ancestors:
     """Return the ancestors in the outcome of a job, which end with the job; () if it has none."""
     kv = only(await space.client.get(space.places.queue(job_id.queue).done + job_id.item.encode()))
     outcome = decode_outcome(kv.value) if kv else None

@@ -3,6 +3,9 @@
 from typing import NamedTuple
 
 ANCESTORS_MAX = 8
+_CLEANUP = "!"
+
+type Ancestors = tuple[str, ...]
 
 
 class Lineage(NamedTuple):
@@ -10,6 +13,7 @@ class Lineage(NamedTuple):
 
     Attributes:
         ancestors: the nearest ANCESTORS_MAX jobs between the root and this job, oldest first.
+            If the job is part of a cleanup, they begin below its mark; see `begin_cleanup`.
         since_unix_ms: when the oldest ancestor below the root was created.
         is_background: whether a scheduled run can succeed before this job has ended.
     """
@@ -37,3 +41,32 @@ class Branch(NamedTuple):
     ancestors: tuple[str, ...] = ()
     spawned: int = 0
     holds_run: bool = False
+
+
+def begin_cleanup(function_id: str) -> Ancestors:
+    """Return the ancestors of a job that a durable function starts to handle its cancellation.
+
+    They are only a mark, so no stop of the function or of its ancestors applies to the job.
+    """
+    return (_CLEANUP + function_id,)
+
+
+def cleanup_of(ancestors: Ancestors) -> str:
+    """Return the function whose cancellation a job helps to handle; "" if there is none."""
+    return ancestors[0][1:] if ancestors and ancestors[0].startswith(_CLEANUP) else ""
+
+
+def ids_in(ancestors: Ancestors) -> Ancestors:
+    """Return some ancestors without the mark of a cleanup."""
+    return ancestors[1:] if cleanup_of(ancestors) else ancestors
+
+
+def is_deep(ancestors: Ancestors) -> bool:
+    """Tell whether a list of ancestors is full, so that it may omit some."""
+    return len(ids_in(ancestors)) == ANCESTORS_MAX
+
+
+def with_parent(ancestors: Ancestors, parent_id: str) -> Ancestors:
+    """Return the ancestors of the jobs that a member starts, given its own."""
+    mark = ancestors[:1] if cleanup_of(ancestors) else ()
+    return mark + (*ids_in(ancestors), parent_id)[-ANCESTORS_MAX:]

@@ -16,5 +16,6 @@ early_retries              shortens the wait of a failing job that other work wa
 wakeup, signals            resume a waiting job
 moves                      gives a job another queue or priority
 cancellation, purge        end one job; remove many
-tag_cancellation           cancels the jobs that have a tag
+joint_cancellation         cancels a list of jobs, with one stop for each family
+tag_cancellation           selects the jobs for a cancellation by tag, parents first
 """

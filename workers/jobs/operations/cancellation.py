@@ -13,7 +13,7 @@ from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.waits import first_of, until_gone
 from coord.workers.jobs.errors import NotReplayable, UnknownJob
 from coord.workers.jobs.families.membership import FAMILIES_LEVEL, job_family
-from coord.workers.jobs.families.stops import stop_branch
+from coord.workers.jobs.families.stops import stop_branches
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.lineage import Branch
 from coord.workers.jobs.fields.tracebacks import headline
@@ -60,13 +60,12 @@ async def cancel(
             status = await find_moved(job_space, job_id)
         except UnknownJob:
             with if_permitted():  # its jobs may outlast its result
-                if await stop_branch(job_space, Branch(job_family(job_id)), reason):
+                if await stop_branches(job_space, [Branch(job_family(job_id))], reason):
                     return State.DONE
             raise
         job_id = status.id
-        # First, so that the children with which a function handles its cancellation are newer.
-        if not (stops_run or (now and status.job and status.job.is_durable)):
-            await _stop_descendants(job_space, status, reason)
+        if not stops_run and (branch := find_branch_to_stop(status, now=now)):
+            await _stop_descendants(job_space, job_id, branch, reason)
         if state := await try_cancel(
             job_space, status, reason, now=now, by=by, stops_run=stops_run
         ):
@@ -74,17 +73,23 @@ async def cancel(
     raise Contended
 
 
-async def _stop_descendants(job_space: JobSpace, status: JobStatus, reason: str) -> None:
+def find_branch_to_stop(status: JobStatus, *, now: bool) -> Branch | None:
+    """Return the branch that cancelling a job stops. With `now`, a function's work continues."""
+    # Only a durable function has a branch although it has not succeeded.
+    return None if now and status.state is not State.DONE else find_branch(status)
+
+
+async def _stop_descendants(
+    job_space: JobSpace, job_id: JobId, branch: Branch, reason: str
+) -> None:
     """Stop the jobs that a job has started. The steward does that for a role that may not."""
-    if (branch := find_branch(status)) is None:
-        return
     with if_permitted():
-        await stop_branch(job_space, branch, reason)
+        await stop_branches(job_space, [branch], reason)
         return
     if not await job_space.levels.is_reached(FAMILIES_LEVEL):
         return
     client = job_space.client
-    key = job_space.places.stop_request(status.id)
+    key = job_space.places.stop_request(job_id)
     reads = [ops.get(key), ops.get(job_space.places.steward, prefix=True, limit=1)]
     with if_permitted():
         reply = await client.txn(success=[ops.put(key, reason), *reads])

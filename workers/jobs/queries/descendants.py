@@ -1,12 +1,18 @@
 """Counts the jobs that a job has started. Every view of a job gets its counts from here."""
 
+from collections import defaultdict
+from collections.abc import Iterable
+from itertools import compress
+
 from coord.errors import Refused
 from coord.recipes.progress import Progress
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.families.counts import RunProgress, count_family, count_groups
 from coord.workers.jobs.families.index import Added, ResumeKind
 from coord.workers.jobs.families.membership import branch_of, root_of
 from coord.workers.jobs.families.stops import count_resumable
 from coord.workers.jobs.fields.lineage import Branch
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.queries.status import JobStatus
@@ -62,6 +68,19 @@ async def has_work_to_stop(job_space: JobSpace, status: JobStatus) -> bool:
         counts = await count_family(job_space, branch.family, _list_first_spawns(status, branch))
         return counts is not None and counts.waiting > 0
     return True
+
+
+async def select_with_work_to_stop(
+    job_space: JobSpace, statuses: Iterable[JobStatus]
+) -> set[JobId]:
+    """Return the jobs for which `has_work_to_stop` is true. Each family is counted only once."""
+    by_family = defaultdict[str, list[JobStatus]](list)
+    for status in statuses:
+        if branch := find_branch(status):
+            by_family[branch.family].append(status)
+    families = [*by_family.values()]
+    results = await with_each(families, lambda members: has_work_to_stop(job_space, members[0]))
+    return {status.id for members in compress(families, results) for status in members}
 
 
 def _list_first_spawns(status: JobStatus, branch: Branch) -> list[Added]:

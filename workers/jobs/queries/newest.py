@@ -50,6 +50,16 @@ class SearchPage:
     searched: int = 0
 
 
+def cursor_after(revision: int) -> str:
+    """Return the cursor that begins a search at the jobs that were enqueued up to a revision."""
+    return f"{revision + 1:016x}0000"
+
+
+def sequence_of(job_id: JobId) -> str:
+    """Return a job's position, which is less than the cursor of each page that can have it."""
+    return job_id.item[-_DIGITS:]
+
+
 def _sequence_of(kv: KeyValue) -> bytes:
     """Return the sequence number in a job's key; a higher one means a newer job."""
     return kv.key[-_DIGITS:]

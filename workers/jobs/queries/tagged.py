@@ -15,6 +15,12 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
 
 
+def check_tag(tag: str) -> None:
+    """Raise Misuse if a tag is empty or not a string, because it must not stand for all jobs."""
+    if not (tag and isinstance(tag, str)):
+        raise error_from(ErrorCode.INVALID_OPTION, f"tag {tag!r:.100}: must be a non-empty string")
+
+
 async def every_tagged(
     job_space: JobSpace, tag: str, queues: Iterable[str] = (), states: Set[State] = frozenset(State)
 ) -> AsyncGenerator[JobStatus]:
@@ -23,8 +29,7 @@ async def every_tagged(
     Raises:
         Misuse: the tag is empty, or not a string.
     """
-    if not (tag and isinstance(tag, str)):  # it must not stand for all jobs
-        raise error_from(ErrorCode.INVALID_OPTION, f"tag {tag!r:.100}: must be a non-empty string")
+    check_tag(tag)
     names = list(queues) or await all_queues.queues(job_space)
     after = ""
     while True:

@@ -28,7 +28,7 @@ from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.lineage import Branch
 from coord.workers.jobs.job import Job, decode_job, decode_outcome, encode_record
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle import attempts, tag_index
 from coord.workers.jobs.lifecycle.bulk_transitions import ROW_VALUE_BYTES_MAX, can_end_many
 from coord.workers.jobs.lifecycle.durable import FlowKeys, signal_name
 from coord.workers.jobs.lifecycle.partition_records import delete_version
@@ -121,12 +121,26 @@ def build_storable_txn(
             )
         except Misuse:
             continue
-    # As a last resort, store the job as dead, without its arguments.
-    without_arguments = msgspec.structs.replace(held.job, history=(), args={}, tags=())
-    cause = "the job's arguments are too large to store with its result"
-    reduced_held = HeldJob(held.id, held.kv, without_arguments, held.attempt, stage=held.stage)
-    decision = dead_letter(reduced_held, cause, worker, now_unix_ms)
-    return _build_txn_within_limit(places, worker, reduced_held, decision, lease, now_unix_ms)
+    return _build_last_resort_txn(places, worker, held, lease, now_unix_ms)
+
+
+def _build_last_resort_txn(
+    places: Places, worker: str, held: HeldJob, lease: int, now_unix_ms: int
+) -> tuple[Decision, Txn]:
+    """Store a job as dead, without its arguments, and if necessary without its tags."""
+
+    def build(tags: tuple[str, ...]) -> tuple[Decision, Txn]:
+        job = msgspec.structs.replace(held.job, history=(), args={}, tags=tags)
+        cause = "the job's arguments are too large to store with its result"
+        reduced_held = HeldJob(held.id, held.kv, job, held.attempt, stage=held.stage)
+        decision = dead_letter(reduced_held, cause, worker, now_unix_ms)
+        return _build_txn_within_limit(places, worker, reduced_held, decision, lease, now_unix_ms)
+
+    with contextlib.suppress(Misuse):
+        return build(held.job.tags)
+    decision, txn = build(())
+    deletions = tag_index.build_delete_ops(places, held.id, held.job.tags)
+    return decision, Txn(txn.compare, (*txn.success, *deletions), txn.failure)
 
 
 def bulk_record(held: HeldJob, decision: Decision) -> bytes | None:
@@ -381,7 +395,11 @@ def _build_end_txn(
         if branch.family:
             # A run outlasts the outcome of its job, and a durable function may be redone.
             if branch.ancestors or job.is_durable or is_run_key(branch.family):
-                steps.append(build_added_op(places, branch.family, branch.spawned, now_unix_ms))
+                steps.append(
+                    build_added_op(
+                        places, branch.family, branch.spawned, now_unix_ms, branch.ancestors
+                    )
+                )
                 branch = branch._replace(spawned=0)
             steps += _build_stop_ops(places, held, branch)
             outcome = msgspec.structs.replace(outcome, _branch=branch)
@@ -429,7 +447,7 @@ def _build_stop_ops(places: Places, held: HeldJob, branch: Branch) -> list[TxnOp
         return [Txn((ops.exists(places.cancel(held.id)),), (stop,))]
     if held.cancel_code == cause_codes.RUN_STOPPED:  # that stop applies to them, if it still exists
         return [build_sweep_op(places, branch.family)]
-    return build_stop_ops(places, branch, held.cancel_reason)
+    return build_stop_ops(places, [branch], held.cancel_reason)
 
 
 def list_draft_pages(

@@ -259,7 +259,7 @@ def test_the_steward_stops_the_jobs_for_a_role_that_may_not(monkeypatch):
     async def refuse(*_):
         raise Refused("permission denied", ErrorCode.PERMISSION_DENIED)
 
-    monkeypatch.setattr(cancellation, "stop_branch", refuse)
+    monkeypatch.setattr(cancellation, "stop_branches", refuse)
     with Kit(app) as kit:
         handle = mailing.enqueue(0, 10)
         kit.run()

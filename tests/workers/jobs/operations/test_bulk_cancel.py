@@ -13,6 +13,7 @@ from coord.workers.jobs.job import FLOW, Attempt, Job
 from coord.workers.jobs.lifecycle.error_kinds import RetryKinds, build_index_error_op, is_retrying
 from coord.workers.jobs.lifecycle.events import EventType
 from coord.workers.jobs.operations import bulk_cancel
+from coord.workers.jobs.operations.bulk_cancel import cancel_waiting
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 
@@ -74,7 +75,9 @@ async def test_bulk_cancellation_equals_single_ones(is_subscribed, step):
     for store in (bulk_store, single_store) * is_subscribed:
         await store.client.put(store.places.subscriptions_to(EventType.JOB_CANCELLED) + b"x")
     chosen = ids[::step]
-    cancelled = [job_id async for job_id in bulk_store._cancel_waiting(chosen, "by mistake")]
+    cancelled = [
+        job_id async for job_id in cancel_waiting(bulk_store.job_space, chosen, "by mistake")
+    ]
     independent = [job_id for job_id in chosen if ids.index(job_id) % len(kinds) < len(INDEPENDENT)]
     assert sorted(cancelled) == sorted(independent)
     for job_id in independent:
@@ -90,7 +93,7 @@ async def test_retrying_jobs_leave_the_error_index_without_single_steps(kind_cou
     dead_entry = store.places.errors_of("mail", "0" * 16) + b"dead/0/0"
     await store.client.put(dead_entry)
     with mock.patch.object(bulk_cancel, "_cancel_as_nested_txns", side_effect=AssertionError):
-        assert {job_id async for job_id in store._cancel_waiting(ids, "")} == set(ids)
+        assert {job_id async for job_id in cancel_waiting(store.job_space, ids, "")} == set(ids)
     entries = await store.client.get(store.places.errors, prefix=True)
     assert [kv.key for kv in entries.kvs] == [dead_entry]
 
@@ -100,7 +103,7 @@ async def test_a_job_that_fails_after_the_kinds_were_read_leaves_the_error_index
     store, ids = await make_store([retrying("OSError: status 503")], 8)
     outdated = RetryKinds(("0" * 16,), revision=1)
     monkeypatch.setattr(bulk_cancel, "_read_retry_kinds", mock.AsyncMock(return_value=outdated))
-    assert {job_id async for job_id in store._cancel_waiting(ids, "")} == set(ids)
+    assert {job_id async for job_id in cancel_waiting(store.job_space, ids, "")} == set(ids)
     assert not (await store.client.get(store.places.errors, prefix=True)).kvs
 
 
@@ -112,7 +115,7 @@ async def test_cancelling_left_jobs_withdraws_their_announcement():
     keys = [queue.wanted + kind.encode(), queue.left(kind) + ids[3].item.encode()]
     for key in keys:
         await store.client.put(key)
-    assert {job_id async for job_id in store._cancel_waiting(ids, "")} == set(ids)
+    assert {job_id async for job_id in cancel_waiting(store.job_space, ids, "")} == set(ids)
     assert [(await store.client.get(key)).count for key in keys] == [0, 0]
 
 

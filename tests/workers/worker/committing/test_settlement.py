@@ -5,7 +5,7 @@ import pytest
 from coord.testing.local import in_loop
 from coord.workers.flows.messages import Leave, Sleep
 from coord.workers.flows.recorder import FlowClaim
-from coord.workers.jobs.job import FLOW, Attempt, Job
+from coord.workers.jobs.job import FLOW, Attempt, Job, decode_job
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.pipelines.keys import PIPELINE_GROUPS, PipelinePlaces
 from coord.workers.pipelines.run import StageRun
@@ -48,3 +48,23 @@ async def test_a_dead_job_stops_its_pipeline_also_if_it_must_be_reduced(argument
     step = settlement_txn(world.places, "w", held, dead_letter(held, "why", "w", 0), 0, 0)
     stops = PipelinePlaces(world.places).stops_of("1")
     assert any(getattr(op, "key", b"").startswith(stops) for op in step.success)
+
+
+@pytest.mark.parametrize(
+    ("tag", "is_kept"), [("acme", True), ("x" * 1_000_000, False)], ids=["short", "long"]
+)
+@in_loop
+async def test_a_job_without_room_for_its_arguments_is_indexed_by_the_tags_it_keeps(
+    tag: str, is_kept: bool
+) -> None:
+    world = JobWorld()
+    await world.enqueue(Job("f", tags=(tag,)))
+    kv = await world.claim("w")
+    job_id, *_ = read_held(world.places, kv)
+    held = HeldJob(job_id, kv, Job("f", {"text": "x" * 2_000_000}, tags=(tag,)), 1)
+    step = settlement_txn(world.places, "w", held, dead_letter(held, "why", "w", 0), 0, 0)
+    await world.client.txn(step.compare, step.success)
+    queue = world.places.queue(job_id.queue)
+    (dead,) = (await world.client.get(queue.dead, prefix=True)).kvs
+    entries = await world.client.get(queue.tags, prefix=True)
+    assert len(decode_job(dead.value).tags) == entries.count == is_kept
