@@ -281,7 +281,7 @@ def test_a_request_handler_need_not_wait_for_a_deleted_build(site):
     with site.follow("ann") as view:
         view.until(lambda: "was deleted" in str(view.error))
         with pytest.raises(TimeoutError, match="has no version: the build was deleted"):
-            view.wait(timeout=0.01)
+            view.wait(timeout=0)
         site.publish("ann")
         assert view.wait(timeout=TIMEOUT_S).loaded == "ann 2"
 
