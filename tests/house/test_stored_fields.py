@@ -27,6 +27,8 @@ NOT_STORED = (
     "pipelines.retry_plan", "pipelines.gating.stage_partitions", "gates.explanation", "testing",
     "jobs.calls.new_job", "jobs.operations.bulk_enqueue", "doctor.failed_pushes",
     "flows.suspensions.SuspendedGroup",
+    # Only kept in memory.
+    "jobs.lifecycle.error_kinds.RetryKinds",
     "jobs.queries.error_groups", "pipelines.review", "pipelines.items.comparison",
     # Parts of records, which are only read.
     "doctor.celery_backlogs", "pipelines.repair._PauseSettings",
