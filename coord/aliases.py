@@ -22,8 +22,8 @@ from typing import Any, cast, overload
 import msgspec
 import msgspec.inspect
 
-from coord.durations import parse_ms
 from coord.errors import Misuse
+lazy from coord.durations import parse_ms
 
 Duration = timedelta | float | str
 """A `timedelta`, a number of seconds, or a string with units, such as "90s", "1h30m" or "2d"."""

@@ -39,7 +39,7 @@ COMMANDS = {
     "serve": ["coord.node.serve"],
     "status": [],
     "up": ["coord.node.serve", "coord.node.server.monitoring"],  # for its members
-    "worker": ["coord.workers.worker.membership.chores"],
+    "worker": [],
 }
 REQUEST_BYTES_MAX = 200_000
 # These are read when Python starts, so a call that changes one needs a new interpreter.

@@ -21,6 +21,7 @@ from coord.cli.jobs.workers.early_fork import fork_if_worker
 from coord.cli.lazy_commands import import_command
 from coord.errors import CoordError
 from coord.process.exit_codes import HELP, ExitCode, exit_code
+from coord.process.one_release import ReleaseChanged, refuse_other_releases
 from coord.process.terminal import escaped, escaping_output
 from coord.version import VERSION
 
@@ -95,6 +96,7 @@ class CommandLine(click.Group):
         if os.getpid() == 1:
             signal.signal(signal.SIGTERM, _terminate)
         show_what_can_be_shown()
+        refuse_other_releases()
         try:
             with escaping_output():
                 result = run()
@@ -115,7 +117,7 @@ class CommandLine(click.Group):
                 raise
             _complain(f"{error.object!r:.200} is not valid UTF-8")
             sys.exit(ExitCode.MISUSE)
-        except OSError as error:
+        except (OSError, ReleaseChanged) as error:
             _complain(str(error))
             sys.exit(ExitCode.NOT_DONE)
         sys.exit(result if isinstance(result, int) else ExitCode.OK)

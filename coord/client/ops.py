@@ -16,7 +16,6 @@ import msgspec
 from coord.aliases import Duration, milliseconds, refuses_bare_ms
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol import limits
-from coord.protocol.expansion import expansion_bytes
 from coord.protocol.requests import (
     Claim,
     Compare,
@@ -35,6 +34,7 @@ from coord.protocol.requests import (
     TxnOp,
     WriteOp,
 )
+lazy from coord.protocol.expansion import expansion_bytes
 
 Text = str | bytes
 """A key or value as an argument; str is encoded as UTF-8."""

@@ -4,6 +4,7 @@ Python resolves a lazy import when code uses its name. Reading the module's dict
 a placeholder, so code that inspects other modules has to resolve it explicitly.
 """
 
+import importlib.util
 import sys
 from types import LazyImportType
 from typing import Any
@@ -32,3 +33,26 @@ def is_imported(package: str) -> bool:
     return package in sys.modules or any(
         name.partition(".")[0] == package for name in sys.lazy_modules.copy()
     )
+
+
+def import_lazy_targets(packages: tuple[str, ...]) -> None:
+    """Import every module in `packages` that a loaded module of coord imports lazily.
+
+    This repeats for the modules that it loads. It skips the names that an `__init__.py` offers.
+    """
+    prefixes = tuple(f"{package}." for package in packages)
+    visited: set[str] = set()
+    while names := {name for name in sys.modules.copy() if name.startswith("coord.")} - visited:
+        visited |= names
+        for name in sorted(names):
+            namespace = vars(sys.modules[name])
+            for value in () if "__path__" in namespace else list(namespace.values()):
+                if f"{(target := lazy_target(value))}.".startswith(prefixes):
+                    _import_module_of(target)
+
+
+def _import_module_of(target: str) -> None:
+    """Import a module, or the module of an attribute, which may exist only for type checkers."""
+    parent = importlib.import_module(target.rpartition(".")[0])
+    if hasattr(parent, "__path__") and importlib.util.find_spec(target):
+        importlib.import_module(target)

@@ -5,10 +5,10 @@ guarantees are not visible in the types: reads are linearizable, a write whose o
 raises MaybeDone, and a watch neither skips nor repeats a revision.
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol, runtime_checkable
+lazy import asyncio
 
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Refused, Unavailable

@@ -7,11 +7,11 @@ A wall clock may be set while somebody waits. WallTimer reads it again every `RE
 a change is noticed after that time at the latest.
 """
 
-import asyncio
 import time
 from typing import Protocol
+lazy import asyncio
 
-from coord.client.clock import boot_s
+lazy from coord.client.clock import boot_s
 
 RECHECK_S = 10.0
 

@@ -170,7 +170,7 @@ assert threading.active_count() == 1, threading.enumerate()
 
 _DECLARING = "from coord.workers import App; App().job(name='f')(lambda: None)"
 _NEEDLESS_FOR_DECLARING = (
-    "structlog rich click coord.client.client coord.recipes.blocking_proxy "
+    "structlog rich click coord.recipes.blocking_proxy "
     "coord.workers.worker.worker "
     "coord.workers.flows.flow coord.workers.pipelines.store coord.workers.schedules.store"
 )
@@ -178,20 +178,21 @@ _COMMAND = "from coord.cli import main; main(['{}', '--help'], standalone_mode=F
 
 
 @pytest.mark.parametrize(
-    ("program", "forbidden"),
+    ("program", "own_modules_max", "forbidden"),
     [
         (
             _DECLARING,
-            f"{_NEEDLESS_FOR_DECLARING} coord.workers.jobs.job_space coord.protocol.frames",
+            72,
+            f"{_NEEDLESS_FOR_DECLARING} asyncio logging coord.client.client coord.protocol.frames",
         ),
-        (f"import coord.workers.child.__main__; {_DECLARING}", _NEEDLESS_FOR_DECLARING),
-        (_COMMAND.format("worker"), "rich pygments"),
-        (_COMMAND.format("serve") + "; import coord.node.serve", "rich pygments"),
+        (f"import coord.workers.child.__main__; {_DECLARING}", 415, _NEEDLESS_FOR_DECLARING),
+        (_COMMAND.format("worker"), 560, "rich pygments"),
+        (_COMMAND.format("serve") + "; import coord.node.serve", 305, "rich pygments"),
     ],
     ids=["producer", "child", "worker", "member"],
 )
 def test_processes_start_without_the_slow_imports_that_they_do_not_need(
-    program: str, forbidden: str
+    program: str, own_modules_max: int, forbidden: str
 ) -> None:
     """Mark the import of such a module as `lazy`. An annotation of a field also resolves it."""
     script = f"import sys; {program}; print(*sys.modules, file=sys.stderr)"
@@ -201,6 +202,7 @@ def test_processes_start_without_the_slow_imports_that_they_do_not_need(
     loaded = done.stderr.split()
     assert "coord" in loaded
     assert [name for name in forbidden.split() if name in loaded] == []
+    assert sum(name.startswith("coord.") for name in loaded) <= own_modules_max
 
 
 def test_child_preloads_the_modules_that_handles_import_lazily() -> None:

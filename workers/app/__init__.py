@@ -24,6 +24,7 @@ Checks for mistakes:
 
 Loading an application:
   load, importing  import an application and its modules by name
+  eager_imports    imports in advance what a worker and its children need of coord
   empty            the default application, which has no job functions
   django_setup     sets up Django, and manages the database connections of jobs
   mysql_writes     finds uncommitted writes for `django_setup`

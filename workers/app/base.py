@@ -1,9 +1,7 @@
 """The settings, hooks and connections of an application, on which its other parts build."""
 
-import asyncio
 import functools
 import inspect
-import logging
 import os
 import sys
 from collections.abc import (
@@ -31,27 +29,17 @@ from typing import (
     cast,
 )
 from weakref import WeakKeyDictionary
+lazy import asyncio
+lazy import logging
 
-from coord.client.config.connection import Connection
-from coord.client.config.credentials import Access
-from coord.client.config.settings import (
-    REQUIRED,
-    ReadFrom,
-    connection_value,
-    endpoints_from,
-    endpoints_to_connect,
-)
 from coord.client.ops import Text, key_bytes
 from coord.errors import Misuse
 from coord.process import under_test
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.workers.app.body_guard import GuardedStore
 from coord.workers.app.connections import Connect, Connections
 from coord.workers.app.project import claim_space, find_calling_file, find_calling_modules
 from coord.workers.codecs.chain import Codecs
-from coord.workers.codecs.codec import Codec
 from coord.workers.codecs.sealing import make_sealer
-from coord.workers.events.subscription import Subscription
 from coord.workers.functions.context import body_here
 from coord.workers.functions.function import (
     JobType,
@@ -68,9 +56,21 @@ from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
-from coord.workers.jobs.queries.queue_patterns import check_queue_or_pattern
 lazy from coord import aio
+lazy from coord.client.config.connection import Connection
+lazy from coord.client.config.credentials import Access
+lazy from coord.client.config.settings import (
+    REQUIRED,
+    ReadFrom,
+    connection_value,
+    endpoints_from,
+    endpoints_to_connect,
+)
 lazy from coord.testing.local import LocalCluster
+lazy from coord.workers.app.body_guard import GuardedStore
+lazy from coord.workers.codecs.codec import Codec
+lazy from coord.workers.events.subscription import Subscription
+lazy from coord.workers.jobs.queries.queue_patterns import check_queue_or_pattern
 lazy from coord.workers.jobs.store import JobStore
 
 

@@ -17,11 +17,9 @@ from coord.errors import Misuse
 from coord.workers.app.base import _is_django_testing
 from coord.workers.app.registry import Registry
 from coord.workers.errors import BadArguments
-from coord.workers.functions.call import Call
 from coord.workers.functions.context import Context, NoRetry, Skip, refuse_in_body
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hints import signature_of
-from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import BUILD_UNIQUE
 lazy from coord.client import ops
 lazy from coord.client.blocking import Client
@@ -36,6 +34,8 @@ lazy from coord.workers.builds.attempt import BuildAttempt
 lazy from coord.workers.builds.job_versions import JobVersions
 lazy from coord.workers.builds.names import BuildName
 lazy from coord.workers.builds.scratch import scratch_folder
+lazy from coord.workers.functions.call import Call
+lazy from coord.workers.jobs.calls.option_types import OptionChanges
 lazy from coord.workers.jobs.store import JobStore
 
 Compute = Callable[..., os.PathLike[str]]

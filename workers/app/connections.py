@@ -4,7 +4,6 @@ Blocking programs get an event loop on a separate thread. Connections are opened
 a forked process opens its own.
 """
 
-import asyncio
 import atexit
 import os
 import threading
@@ -21,21 +20,22 @@ from typing import (
     Any,
     cast,
 )
+lazy import asyncio
 
 from attrs import frozen
 
-from coord.client.concurrency.portal import Portal
-from coord.client.concurrency.shield import outlasting
 from coord.errors import Misuse
 from coord.process import under_test
 from coord.recipes.parts.timer import Timer
 from coord.workers.functions.context import body_here
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
+lazy from coord.client.concurrency.portal import Portal
+lazy from coord.client.concurrency.shield import outlasting
 lazy from coord.workers.jobs.operations.signals import Seal
 lazy from coord.workers.jobs.store import JobStore
 
-Connect = Callable[[], AbstractAsyncContextManager[JobClient]]
+type Connect = Callable[[], AbstractAsyncContextManager[JobClient]]
 
 
 @frozen

@@ -5,40 +5,40 @@ commands only collect the entries. Workers and all other programs that import th
 to the cluster.
 """
 
-import logging
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Unpack, overload
-from zoneinfo import ZoneInfo
+lazy import logging
+lazy from zoneinfo import ZoneInfo
 
 from attrs import evolve, frozen
 
 from coord.errors import Misuse
-from coord.workers.app import limit_names, unmatched_names
 from coord.workers.app.project import find_calling_modules
 from coord.workers.app.schedules import (
     Schedules,
     apply_declared_settings,
     call_or_pipeline_of,
 )
-from coord.workers.functions.call import Call
-from coord.workers.functions.foreign_tasks import is_job_function
 from coord.workers.functions.function import JobType
 from coord.workers.functions.lazy import lazy
-from coord.workers.pipelines.spec import Pipeline
-from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
-from coord.workers.schedules.setting_types import ScheduleSettings
+lazy from coord.workers.app import limit_names, unmatched_names
 lazy from coord.workers.declarations.owners import Owner
 lazy from coord.workers.declarations.releases import Release, digest_of
 lazy from coord.workers.declarations.store import ManifestStore
+lazy from coord.workers.functions.call import Call
 lazy from coord.workers.functions.catalog import Catalog
+lazy from coord.workers.functions.foreign_tasks import is_job_function
 lazy from coord.workers.gates.gate import Gate, check_gate
 lazy from coord.workers.jobs.interfaces import JobClient
 lazy from coord.workers.jobs.keys import Places
 lazy from coord.workers.limits.rule import Limit, check_rule_for, check_rule_name, name_warnings
+lazy from coord.workers.pipelines.spec import Pipeline
 lazy from coord.workers.reconcile.kind import Definition
 lazy from coord.workers.reconcile.plan import Change
 lazy from coord.workers.schedules.checks import check_rule, check_schedule
+lazy from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
+lazy from coord.workers.schedules.setting_types import ScheduleSettings
 
 _DECORATING: Any = sentinel(
     "_DECORATING"
@@ -49,8 +49,8 @@ _DECORATING: Any = sentinel(
 class Periodic:
     """A declared schedule; hooks and codecs see its call only when it is stored."""
 
-    when: When
-    call: Call[Any] | Pipeline
+    when: "When"  # noqa: UP037  # stays lazy
+    call: "Call[Any] | Pipeline"  # noqa: UP037
     zone: str
     settings: Mapping[str, Any]
 

@@ -9,14 +9,14 @@ from attrs import evolve
 from coord.aliases import Duration, alias_of, seconds
 from coord.errors import Misuse
 from coord.workers.app.registry import Registry
-from coord.workers.events.subscription import Subscription, event_types
-from coord.workers.functions.call import new_job
 from coord.workers.functions.function import JobType, RunIn
-from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import STORED, refuse_field_names, resolve_options
 from coord.workers.jobs.job import PRIORITY_MAX
 from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent
+lazy from coord.workers.events.subscription import Subscription, event_types
 lazy from coord.workers.events.webhook import Webhook
+lazy from coord.workers.functions.call import new_job
+lazy from coord.workers.jobs.calls.option_types import OptionChanges
 
 DELIVERY_ATTEMPTS = 25  # with the default backoff, more than two hours
 _SUPPORTED_OPTIONS = ("queue", "priority", "retry_for_ms", *STORED)

@@ -1,8 +1,6 @@
 """Enqueues the jobs of an application, and waits for their results."""
 
-import asyncio
 import functools
-import logging
 import sys
 import warnings
 from collections.abc import (
@@ -21,26 +19,35 @@ from typing import (
     Any,
     cast,
 )
+lazy import asyncio
+lazy import logging
 
 from attrs import evolve
 from msgspec.structs import replace
 
 from coord.aliases import Duration, to_seconds
-from coord.client.concurrency.event_loop import refuse_to_stop_loop
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers.app.base import AppBase
-from coord.workers.app.django_setup import BuildOperation, find_transaction_support
-from coord.workers.app.job_lookup import RowHandle, resolve_id
 from coord.workers.codecs.chain import run_without_blocking
-from coord.workers.functions.call import (
+from coord.workers.functions.context import DurableContext, body_here, job_here, refuse_in_body
+from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
+from coord.workers.jobs.errors import NotRelayed, UnknownJob
+from coord.workers.jobs.fields.headers import SCHEDULE_RULE, SCHEDULED_CALLER, STAGE_KEY
+from coord.workers.jobs.job import JobId
+lazy from coord.client.concurrency.event_loop import refuse_to_stop_loop
+lazy from coord.workers.app import operations
+lazy from coord.workers.app.django_setup import BuildOperation, find_transaction_support
+lazy from coord.workers.app.job_lookup import RowHandle, resolve_id
+lazy from coord.workers.flows.foreseen_waits import signal_names
+lazy from coord.workers.flows.plaintext import find_if_allowed
+lazy from coord.workers.functions.call import (
     Call,
     Sending,
     apply_enqueue_hooks,
     new_jobs,
     spool_calls,
 )
-from coord.workers.functions.context import DurableContext, body_here, job_here, refuse_in_body
-from coord.workers.functions.handle import (
+lazy from coord.workers.functions.handle import (
     AsyncJobHandle,
     JobHandle,
     JobResult,
@@ -49,14 +56,7 @@ from coord.workers.functions.handle import (
     collected,
     plain_signal,
 )
-from coord.workers.functions.job_progress import JobProgress, read_progress
-from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
-from coord.workers.jobs.errors import NotRelayed, UnknownJob
-from coord.workers.jobs.fields.headers import SCHEDULE_RULE, SCHEDULED_CALLER, STAGE_KEY
-from coord.workers.jobs.job import JobId
-lazy from coord.workers.app import operations
-lazy from coord.workers.flows.foreseen_waits import signal_names
-lazy from coord.workers.flows.plaintext import find_if_allowed
+lazy from coord.workers.functions.job_progress import JobProgress, read_progress
 lazy from coord.workers.jobs.calls.spool import PAGE_ITEMS, make_job_spool
 lazy from coord.workers.jobs.operations.ids import resolved
 lazy from coord.workers.jobs.operations.older_keys import with_held_legacy_keys

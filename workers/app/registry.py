@@ -20,11 +20,9 @@ from attrs import evolve
 
 from coord.aliases import Duration, milliseconds
 from coord.errors import Misuse
-from coord.workers.app.importing import import_all, import_or_raise
 from coord.workers.app.producer import Producer
 from coord.workers.errors import UnknownFunction
 from coord.workers.functions.arguments import Signature
-from coord.workers.functions.batch_function import DeclaringBatch, batch_function, checked_batching
 from coord.workers.functions.context import Context, Declaration, DurableContext
 from coord.workers.functions.function import (
     JobType,
@@ -38,12 +36,18 @@ from coord.workers.functions.function import (
 from coord.workers.functions.migration_hints import refuse_foreign_options
 from coord.workers.functions.runnable import Runnable, wrap_durable_function
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
-from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import JobOptions, refuse_field_names
 from coord.workers.jobs.job import Job
+lazy from coord.workers.app.importing import import_all, import_or_raise
 lazy from coord.workers.flows.async_flow import AsyncFlow
 lazy from coord.workers.flows.flow import Flow
+lazy from coord.workers.functions.batch_function import (
+    DeclaringBatch,
+    batch_function,
+    checked_batching,
+)
 lazy from coord.workers.functions.function import Declared
+lazy from coord.workers.jobs.calls.option_types import OptionChanges
 lazy from coord.workers.pipelines.results import read_referenced_results
 
 

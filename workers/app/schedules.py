@@ -3,27 +3,27 @@
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any, Unpack, cast
-from zoneinfo import ZoneInfo
+lazy from zoneinfo import ZoneInfo
 
 from attrs import evolve
 
 from coord.errors import Misuse
 from coord.workers.app.stores import Stores
-from coord.workers.functions.call import Call, apply_enqueue_hooks, refuse_non_calls
 from coord.workers.functions.context import refuse_in_body
-from coord.workers.functions.foreign_tasks import is_job_function, job_type_of
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks
 from coord.workers.jobs.fields.headers import TRACE_HEADERS
-from coord.workers.pipelines.spec import Pipeline
-from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
-from coord.workers.schedules.setting_types import ScheduleSettings
 lazy from coord.workers.declarations.store import ManifestStore
+lazy from coord.workers.functions.call import Call, apply_enqueue_hooks, refuse_non_calls
 lazy from coord.workers.functions.catalog import Application, Catalog
+lazy from coord.workers.functions.foreign_tasks import is_job_function, job_type_of
+lazy from coord.workers.pipelines.spec import Pipeline
 lazy from coord.workers.reconcile.kind import Definition
 lazy from coord.workers.reconcile.plan import Change
 lazy from coord.workers.reconcile.reconciler import Collected, collect, collecting, log_drift
 lazy from coord.workers.schedules.job_keys import with_key_headers
+lazy from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
+lazy from coord.workers.schedules.setting_types import ScheduleSettings
 lazy from coord.workers.schedules.settings import (
     OF_THE_EDIT,
     checked_settings,

@@ -16,21 +16,21 @@ from typing import (
     cast,
 )
 
-from coord.client.concurrency.event_loop import refuse_to_stop_loop
 from coord.errors import Misuse
 from coord.workers.app.base import AppBase
-from coord.workers.app.body_guard import changing_methods
 from coord.workers.functions.context import body_here, refuse_in_body
 from coord.workers.functions.hooks import Hooks
-from coord.workers.pipelines.spec import Pipeline
+lazy from coord.client.concurrency.event_loop import refuse_to_stop_loop
 lazy from coord.recipes.blocking_proxy import BlockingProxy, face, wrap
 lazy from coord.workers import blocking
 lazy from coord.workers.app import operations
+lazy from coord.workers.app.body_guard import changing_methods
 lazy from coord.workers.flows.store import FlowStore
 lazy from coord.workers.gates.store import GateStore
 lazy from coord.workers.limits.quotas.store import QuotaStore
 lazy from coord.workers.limits.store import LimitStore
 lazy from coord.workers.pipelines.building.stages import with_codecs, with_hooks
+lazy from coord.workers.pipelines.spec import Pipeline
 lazy from coord.workers.pipelines.store import PipelineStore
 lazy from coord.workers.schedules.store import ScheduleStore
 

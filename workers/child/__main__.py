@@ -27,13 +27,10 @@ from typing import NoReturn
 
 import msgspec
 
-# Other programs import these on first use. A child may first use them after an upgrade on disk.
-import coord.workers.functions.driven
-import coord.workers.functions.job_log
-import coord.workers.functions.publications
-import coord.workers.pipelines.results  # noqa: F401
+from coord.process.one_release import refuse_other_releases
 from coord.process.parent_death import die_with_parent
 from coord.workers.app.app import App
+from coord.workers.app.eager_imports import import_for_plain_jobs
 from coord.workers.app.load import load_app
 from coord.workers.child.background_work import has_background_work
 from coord.workers.child.breakpoints import explain_breakpoints
@@ -73,7 +70,14 @@ from coord.workers.child_protocol import (
     NotLoaded,
     sendable,
 )
-from coord.workers.functions.hooks import Hooks, enter_process, process_index_was_read
+from coord.workers.functions.hooks import (
+    Hooks,
+    enter_process,
+    process_index_was_read,
+    replace_process,
+)
+
+import_for_plain_jobs()  # here, so that the spare of a worker has them before it is forked
 
 NOT_LOADED = 3
 """Exit code if the application could not be imported."""
@@ -83,6 +87,7 @@ def main(arguments: list[str]) -> None:
     """Serve jobs until the worker closes the pipe."""
     gc.freeze()
     gc.enable()
+    refuse_other_releases(replace_process)  # the job is then retried in a child of the new release
     parent_pid, app, include, *memory_limit = (
         argument for argument in arguments if not argument.startswith("--")
     )

@@ -1,23 +1,25 @@
 """The codecs of an application, applied one after the other to each argument and result."""
 
-import asyncio
 import base64
 import binascii
 import hashlib
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
+lazy import asyncio
 
 import msgspec
 
 from coord.errors import Misuse
-from coord.recipes.blobs import BlobStore
-from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.codecs.codec import Codec, Undecodable
-from coord.workers.codecs.compression import Compression
-from coord.workers.codecs.error_outlines import outline_of, without_outlines
 from coord.workers.jobs.fields.bad_arguments import not_kept
-from coord.workers.jobs.fields.encoded import (
+from coord.workers.jobs.fleet.space_rules import SpaceRules
+from coord.workers.jobs.job import HEADLINE_CHARS_MAX, Attempt, JobOutcome, is_json, own_args
+lazy from coord.recipes.blobs import BlobStore
+lazy from coord.recipes.parts.decoding import UNREADABLE
+lazy from coord.workers.codecs.codec import Codec, Undecodable
+lazy from coord.workers.codecs.compression import Compression
+lazy from coord.workers.codecs.error_outlines import outline_of, without_outlines
+lazy from coord.workers.jobs.fields.encoded import (
     ENCODED,
     ENCRYPTED,
     MARK,
@@ -30,9 +32,7 @@ from coord.workers.jobs.fields.encoded import (
     is_marked,
     marks_of,
 )
-from coord.workers.jobs.fields.tracebacks import headline
-from coord.workers.jobs.fleet.space_rules import SpaceRules
-from coord.workers.jobs.job import HEADLINE_CHARS_MAX, Attempt, JobOutcome, is_json, own_args
+lazy from coord.workers.jobs.fields.tracebacks import headline
 
 RESULT = "the result"
 OUTPUT = "the output"

@@ -10,7 +10,7 @@ from functools import partial
 import msgspec
 
 from coord.workers.codecs.chain import Codecs, run_without_blocking
-from coord.workers.jobs.fields.encoded import describe_encoded_values
+lazy from coord.workers.jobs.fields.encoded import describe_encoded_values
 lazy from coord.workers.jobs.operations.signals import Seal
 
 _EXTENSION = 1

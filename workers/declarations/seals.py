@@ -23,8 +23,8 @@ from coord.workers.jobs.queue_names import stored_queues
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.store import PipelineStore
-from coord.workers.schedules.store import ScheduleStore
+lazy from coord.workers.pipelines.store import PipelineStore
+lazy from coord.workers.schedules.store import ScheduleStore
 
 # In the order in which jobs move; one that has run meanwhile may wait again.
 _UNFINISHED = (State.LATER, State.PARKED, State.READY, State.RUNNING, State.LATER, State.PARKED)

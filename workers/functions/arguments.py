@@ -1,7 +1,6 @@
 """Checks the arguments of a job function against its signature, and converts them."""
 
 import inspect
-import logging
 import typing
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
@@ -9,18 +8,19 @@ from datetime import date, datetime
 from enum import Enum
 from functools import cached_property
 from typing import Any
+lazy import logging
 
 import msgspec
 
 from coord.errors import Misuse
 from coord.workers.errors import BadArguments
-from coord.workers.functions.call import Defaults, SetArguments
 from coord.workers.functions.context import Context, body_here, is_replaying
 from coord.workers.functions.hints import FlowClass, Hints, signature_of
-from coord.workers.jobs.fields.depth import (
+lazy from coord.workers.functions.call import Defaults, SetArguments
+lazy from coord.workers.jobs.fields.depth import (
     TOO_DEEP,
 )
-from coord.workers.jobs.fields.type_notes import (
+lazy from coord.workers.jobs.fields.type_notes import (
     OptionalNote,
     SentObject,
     TypeNode,
@@ -30,27 +30,26 @@ from coord.workers.jobs.fields.type_notes import (
     warn_of_lost_types,
     with_argument_notes,
 )
-from coord.workers.values.allowed_classes import allowed_by, class_name
-from coord.workers.values.class_traits import (
+lazy from coord.workers.values.allowed_classes import allowed_by, class_name
+lazy from coord.workers.values.class_traits import (
     digest_of_annotation,
     has_validators,
     union_runs_code,
 )
-from coord.workers.values.classes import SCALARS, zone_name_of
-from coord.workers.values.conversion import convert
-from coord.workers.values.note_reader import UNREAD, read_with_note
-from coord.workers.values.note_writer import UNKNOWN, NoteWriter
-from coord.workers.values.plain import (
+lazy from coord.workers.values.classes import SCALARS, zone_name_of
+lazy from coord.workers.values.conversion import convert
+lazy from coord.workers.values.note_reader import UNREAD, read_with_note
+lazy from coord.workers.values.note_writer import UNKNOWN, NoteWriter
+lazy from coord.workers.values.plain import (
     decode_custom_type,
     from_plain,
     sort_sets,
     to_checked_plain,
     to_plain,
 )
-from coord.workers.values.pydantic_types import validator_of
-from coord.workers.values.rounding import leaves
+lazy from coord.workers.values.pydantic_types import validator_of
+lazy from coord.workers.values.rounding import leaves
 
-log = logging.getLogger("coord.workers")
 _SCALAR_TYPES = frozenset({bool, int, float, str, bytes})
 _Kind = inspect.Parameter
 _NONE_NOTED: Mapping[str, object] = frozendict()
@@ -251,7 +250,7 @@ class Signature:
             )
         if writer.lost is not None and subject not in self._warned:
             self._warned.add(subject)
-            log.warning(
+            logging.getLogger("coord.workers").warning(
                 "job %s: %s has a %s, which arrives as another type; to keep its class, name that"
                 " class in the annotation",
                 *(self._name, subject, writer.lost.__qualname__),
@@ -499,7 +498,7 @@ class Signature:
             )
         if (is_changed or isinstance(value, tuple)) and name not in self._warned:
             self._warned.add(name)
-            log.warning(
+            logging.getLogger("coord.workers").warning(
                 "job %s: argument %r (%s) is converted to built-in types such as strings and"
                 " lists; add a type annotation to receive the original type",
                 *(self._name, name, type(value).__name__),

@@ -4,10 +4,8 @@
 stores share a key only if all three are equal, which happens under the test kit's simulated clock.
 """
 
-import asyncio
 import contextvars
 import hashlib
-import logging
 import threading
 from collections.abc import (
     AsyncIterable,
@@ -23,6 +21,8 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 from itertools import islice
 from typing import Any, ClassVar, Protocol, overload
+lazy import asyncio
+lazy import logging
 
 import msgspec
 from attrs import frozen
@@ -32,17 +32,23 @@ from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
-from coord.workers.functions.call import Call, EnqueueHook, Sending, checked_call, new_jobs
 from coord.workers.functions.lazy import lazy
 from coord.workers.jobs.calls.checks import check_duration
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fields import cause_codes
-from coord.workers.jobs.fields.limit_names import limit_name
-from coord.workers.jobs.fields.type_notes import without_notes
 from coord.workers.jobs.job import WAITS_FOR, Job, JobId
-from coord.workers.jobs.run_info import RunInfo, RunPart, is_shared_by_runs, run_of, watch_reads
 lazy from coord.workers.child_protocol import Tail
+lazy from coord.workers.functions.call import Call, EnqueueHook, Sending, checked_call, new_jobs
+lazy from coord.workers.jobs.fields.limit_names import limit_name
+lazy from coord.workers.jobs.fields.type_notes import without_notes
 lazy from coord.workers.jobs.queries.waits import IndexedOutcome
+lazy from coord.workers.jobs.run_info import (
+    RunInfo,
+    RunPart,
+    is_shared_by_runs,
+    run_of,
+    watch_reads,
+)
 
 
 class Retry(Exception):

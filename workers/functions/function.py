@@ -21,16 +21,7 @@ from attrs import frozen
 from coord.errors import Misuse
 from coord.workers.codecs.chain import Codecs
 from coord.workers.functions.arguments import Signature
-from coord.workers.functions.call import (
-    NO_DEFAULTS,
-    Call,
-    former_key_arguments,
-    key_filling,
-    unique_hash,
-    without_defaults,
-)
 from coord.workers.functions.context import Context, refuse_in_body
-from coord.workers.functions.handle import AsyncJobHandle, JobHandle
 from coord.workers.functions.hints import signature_of
 from coord.workers.functions.migration_hints import (
     OF_FUNCTION,
@@ -38,12 +29,21 @@ from coord.workers.functions.migration_hints import (
     refuse_foreign_options,
 )
 from coord.workers.jobs.calls.checks import check_whole
-from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import ARGS, JobOptions, refuse_field_names
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.queries.queue_patterns import best_match
+lazy from coord.workers.functions.call import (
+    NO_DEFAULTS,
+    Call,
+    former_key_arguments,
+    key_filling,
+    unique_hash,
+    without_defaults,
+)
+lazy from coord.workers.functions.handle import AsyncJobHandle, JobHandle
+lazy from coord.workers.jobs.calls.option_types import OptionChanges
 lazy from coord.workers.jobs.queries.business_keys import find_by_key, has_other_values
+lazy from coord.workers.jobs.queries.queue_patterns import best_match
 lazy from coord.workers.jobs.store import JobStore
 
 

@@ -8,20 +8,19 @@ as if it had no annotation. This is also logged once.
 import annotationlib
 import functools
 import inspect
-import logging
 import sys
 import types
 import typing
 from collections.abc import Callable
 from typing import Any
+lazy import logging
 
 from coord.workers.functions.context import DurableContext
-from coord.workers.values.allowed_classes import checkable, resolve_hints
-from coord.workers.values.annotation_forms import is_typed_dict, reduce_annotation
+lazy from coord.workers.values.allowed_classes import checkable, resolve_hints
+lazy from coord.workers.values.annotation_forms import is_typed_dict, reduce_annotation
 
-log = logging.getLogger("coord.workers")
 _KEYWORD = "**"  # begins the name of the hint of one keyword argument
-FlowClass = Callable[[str], type[DurableContext]]
+type FlowClass = Callable[[str], type[DurableContext]]
 """Returns the class for the hint "Flow" or "AsyncFlow", if only type checkers import it."""
 
 
@@ -166,7 +165,7 @@ class Hints:
         if name not in self._missed:
             subject = "its return value" if name == "return" else f"argument {name!r}"
             reason = f"its type hint cannot be resolved ({type(error).__name__}: {error})"
-            log.warning(
+            logging.getLogger("coord.workers").warning(
                 "job %s: %s is not checked, and is passed as built-in types: %s",
                 self._job,
                 subject,

@@ -16,7 +16,6 @@ On a worker, it runs before each attempt. Changed tags appear in `ctx.tags`, but
 `JobStore.enqueue` stores a raw `Job` and calls no hooks.
 """
 
-import asyncio
 import inspect
 import os
 import threading
@@ -30,14 +29,15 @@ from contextlib import (
 )
 from datetime import timedelta
 from typing import Any
+lazy import asyncio
 
 from attrs import frozen
 
 from coord.errors import Misuse
-from coord.workers.functions.call import Call, Sending
 from coord.workers.functions.context import Context
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.states import State
+lazy from coord.workers.functions.call import Call, Sending
 
 
 @frozen

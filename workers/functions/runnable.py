@@ -1,10 +1,8 @@
 """A job function ready to run: with converted arguments, its context, and hooks around it."""
 
-import asyncio
 import copy
 import hashlib
 import inspect
-import logging
 import re
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import (
@@ -15,6 +13,8 @@ from contextlib import (
 )
 from functools import partial
 from typing import Any, TypeGuard, cast
+lazy import asyncio
+lazy import logging
 
 import msgspec
 from attrs import frozen
@@ -22,13 +22,8 @@ from attrs import frozen
 from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import RESULT, Codecs, run_without_blocking
-from coord.workers.codecs.codec import StorageMisconfigured, StorageUnavailable, Undecodable
-from coord.workers.codecs.failures import decode_failure_args
-from coord.workers.codecs.type_notes import RESULT_NOTE, UNREADABLE_NOTE, seal_note, unseal_note
 from coord.workers.errors import BadArguments
 from coord.workers.functions.arguments import Signature
-from coord.workers.functions.batch_function import BatchFunction, Steps
-from coord.workers.functions.call import Call
 from coord.workers.functions.context import (
     LOGGER,
     CallRejected,
@@ -46,26 +41,36 @@ from coord.workers.functions.context import (
     unwrap_group,
 )
 from coord.workers.functions.function import explain_forbidden_queue
-from coord.workers.functions.handle import decode_noted_result, restore_result_type
 from coord.workers.functions.hooks import Hooks, as_blocking, select_enqueue_hooks
-from coord.workers.functions.name_conflicts import explain_name_conflict
-from coord.workers.functions.published import with_declaration
 from coord.workers.jobs.calls.options import JobOptions, options_like
-from coord.workers.jobs.fields.encoded import SEAL
 from coord.workers.jobs.fields.headers import MODULE
-from coord.workers.jobs.fields.type_notes import (
+from coord.workers.jobs.job import Job, JobId, own_args, type_notes_of
+lazy from coord.workers.codecs.codec import StorageMisconfigured, StorageUnavailable, Undecodable
+lazy from coord.workers.codecs.failures import decode_failure_args
+lazy from coord.workers.codecs.type_notes import (
+    RESULT_NOTE,
+    UNREADABLE_NOTE,
+    seal_note,
+    unseal_note,
+)
+lazy from coord.workers.functions.batch_function import BatchFunction, Steps
+lazy from coord.workers.functions.call import Call
+lazy from coord.workers.functions.handle import decode_noted_result, restore_result_type
+lazy from coord.workers.functions.name_conflicts import explain_name_conflict
+lazy from coord.workers.functions.published import with_declaration
+lazy from coord.workers.jobs.calls.result_references import named_results
+lazy from coord.workers.jobs.fields.encoded import SEAL
+lazy from coord.workers.jobs.fields.type_notes import (
     has_sent_objects,
     notes_of,
     with_argument_notes,
     without_notes,
 )
-from coord.workers.jobs.fleet.functions import Parameters
-from coord.workers.jobs.job import Job, JobId, own_args, type_notes_of
-from coord.workers.jobs.lifecycle.durable import NEWEST_JOURNAL_FORMAT
-from coord.workers.jobs.lifecycle.item_records import decode_record, outcome_of
-from coord.workers.values.plain import to_checked_plain
-from coord.workers.values.pydantic_types import validator_of
-lazy from coord.workers.jobs.calls.result_references import named_results
+lazy from coord.workers.jobs.fleet.functions import Parameters
+lazy from coord.workers.jobs.lifecycle.durable import NEWEST_JOURNAL_FORMAT
+lazy from coord.workers.jobs.lifecycle.item_records import decode_record, outcome_of
+lazy from coord.workers.values.plain import to_checked_plain
+lazy from coord.workers.values.pydantic_types import validator_of
 
 STORAGE_AGAIN_MS = 5_000
 STORAGE_STEP_MS = 250
@@ -78,6 +83,10 @@ _USUAL_RESULTS = frozenset({type(None), bool, int, float, str, list, dict})
 def is_coroutine(found: object) -> TypeGuard[Coroutine[Any, Any, Any]]:
     """Tell whether a call returned a coroutine, which must be awaited for the result."""
     return type(found) not in _USUAL_RESULTS and isinstance(found, Coroutine)  # slow, so last
+
+
+def _run_in_new_loop(work: Coroutine[Any, Any, Any]) -> Any:
+    return asyncio.run(work)  # as a default value, `asyncio.run` itself would import asyncio
 
 
 @frozen
@@ -112,8 +121,8 @@ class Runnable:
     version: int = 0
     codecs: Codecs | None = None
     plain_result: bool = False
-    _wait: Callable[[Coroutine[Any, Any, Any]], Any] = asyncio.run
-    batch: BatchFunction | None = None
+    _wait: Callable[[Coroutine[Any, Any, Any]], Any] = _run_in_new_loop
+    batch: "BatchFunction | None" = None  # noqa: UP037  # stays lazy
     options: JobOptions | None = None
     queues: tuple[str, ...] = ()
     own_queue: str = ""

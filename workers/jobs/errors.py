@@ -4,11 +4,11 @@ from typing import Self, cast
 
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse, NotDone, Refused
 from coord.workers.jobs.fields.bad_arguments import BadArguments
-from coord.workers.jobs.fields.fillings import template_in
-from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
-from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import Job, JobId, JobOutcome
-from coord.workers.jobs.quota import Quota
+lazy from coord.workers.jobs.fields.fillings import template_in
+lazy from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
+lazy from coord.workers.jobs.fields.tracebacks import headline
+lazy from coord.workers.jobs.quota import Quota
 
 
 class UnknownJob(Refused):

@@ -5,10 +5,10 @@ The asyncio client of coord has them, and so has the local client of the tests.
 
 from typing import Protocol, cast
 
-from coord.client.capabilities import implements
 from coord.protocol.requests import LeaseGrantReply, LeaseRevokeReply, StatusReply
 from coord.recipes.parts.interfaces import SessionStore
 lazy from coord.auth.records import Permission
+lazy from coord.client.capabilities import implements
 lazy from coord.client.client import Client
 
 

@@ -18,17 +18,21 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.bad_arguments import not_kept
-from coord.workers.jobs.fields.encoded import START as ENCODED_START
 from coord.workers.jobs.fields.failing import Failing
 from coord.workers.jobs.fields.lineage import NO_LINEAGE, Branch, Lineage
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
-from coord.workers.jobs.fields.private_fields import public_fields, without_private
 from coord.workers.jobs.fields.stage_note import StageNote
 from coord.workers.jobs.fields.stored_fields import Since
-from coord.workers.jobs.fields.tracebacks import headline, is_same_error
-from coord.workers.jobs.fields.type_notes import NOTE_HEADER, as_input_headers, notes_in_headers
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
+lazy from coord.workers.jobs.fields.encoded import START as ENCODED_START
+lazy from coord.workers.jobs.fields.private_fields import public_fields, without_private
+lazy from coord.workers.jobs.fields.tracebacks import headline, is_same_error
+lazy from coord.workers.jobs.fields.type_notes import (
+    NOTE_HEADER,
+    as_input_headers,
+    notes_in_headers,
+)
 
 PRIORITY_MAX = 9
 PRIORITY_DEFAULT = 4

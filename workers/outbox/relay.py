@@ -34,6 +34,7 @@ from attrs import evolve, frozen
 
 from coord.aliases import Duration, to_ms, to_seconds
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
+from coord.process.one_release import ReleaseChanged
 from coord.protocol.limits import MIB
 from coord.workers.doctor.relays import REPORT_S, RelayReport, write_report
 from coord.workers.functions.catalog import read_catalog
@@ -194,6 +195,8 @@ class Relay:
                 continue
             try:
                 self.run_once()
+            except ReleaseChanged:
+                raise  # only a new process can continue
             except Exception as error:  # noqa: BLE001 - each driver has errors of its own
                 previous = failure
                 failure = f"{type(error).__name__}: {error}"

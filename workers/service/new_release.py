@@ -25,6 +25,7 @@ import click
 from coord.client.concurrency.tasks import unless
 from coord.errors import CoordError, MaybeDone, NotDone
 from coord.process.event_log import EventLog
+from coord.process.one_release import ReleaseChanged
 from coord.workers.errors import AppNotLoaded
 from coord.workers.service.release_check import ReleaseCheck
 
@@ -238,7 +239,7 @@ class Reloader:
             log.info("reloading the application")
             try:
                 await self._switch_in_folder(on_postponed)
-            except (AppNotLoaded, CoordError, OSError) as error:
+            except (AppNotLoaded, CoordError, OSError, ReleaseChanged) as error:
                 log.error(_KEPT, cause=str(error))
                 return Result(str(error), is_temporary=isinstance(error, CoordError))
             if self._on_switched is not None:

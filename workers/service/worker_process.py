@@ -36,6 +36,7 @@ from coord.workers.service.failed_start import remember_space
 from coord.workers.service.new_release import Reloader
 from coord.workers.service.release_check import ReleaseCheck
 from coord.workers.service.reload import call_on_change, source_folders, times
+from coord.workers.service.stand_in import keep_stand_in
 from coord.workers.service.suspended_replays import replay_after_reloads
 from coord.workers.service.until_empty import end_when_empty
 from coord.workers.service.worker_relay import WorkerRelay
@@ -69,6 +70,8 @@ async def serve(
     applying: Sequence[str],
     beside: Beside | None,
     takes_declared_queues: bool,
+    log_level: str,
+    log_format: str,
 ) -> WorkerCounters:
     """Run a worker and its background tasks until it stops; return what it has done."""
     given_queues, may_serve = settings.queues, settings.serves
@@ -172,6 +175,7 @@ async def serve(
         tasks.append(clear_import_failure(store.job_space, given_queues))
         if applying:
             tasks.append(keeper.run(follows_reloads=reload))
+        tasks.append(keep_stand_in(settings, places, connection, log_level, log_format))
         for coroutine in tasks:
             stack.push_async_callback(cancel_task, asyncio.create_task(coroutine))
         await worker.run()

@@ -2,6 +2,7 @@
 
 steward        the election, and running the chores during a term
 chore          shared parts of all chores, also of those in other packages
+on_demand      starts a chore when the store first has work for it
 bulk_reads     reads many adjacent keys as one range
 due, spawns    the chores for delayed jobs and for pending spawns
 retry_turns    keeps due retries from overtaking newer jobs; a part of `due`

@@ -24,6 +24,8 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.liveness import liveness_session
 from coord.recipes.parts.timer import SteadyTimer, Timer, WallTimer
 from coord.version import VERSION
+from coord.workers.declarations.seals import require_seals_if_new
+from coord.workers.doctor.relays import expect_relays
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.queue_patterns import is_pattern
@@ -31,7 +33,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker.children.child_pool import ChildPool, RunTimes
 from coord.workers.worker.held_job import Draw
-from coord.workers.worker.membership.chore_import import import_chores
+from coord.workers.worker.membership.chores import import_chores
 from coord.workers.worker.membership.clock_check import ClockCheck
 from coord.workers.worker.membership.registration import Registration
 from coord.workers.worker.queue_slots import describe_capacity
@@ -46,8 +48,6 @@ from coord.workers.worker_registry import (
     WorkerEntry,
     read_live_workers,
 )
-lazy from coord.workers.declarations.seals import require_seals_if_new
-lazy from coord.workers.doctor.relays import expect_relays
 
 RANDOM: Draw = random.SystemRandom().random
 

@@ -22,6 +22,7 @@ from coord.cli.security.page_certificate import hosts_of, report_certificate
 from coord.client.config.credentials import Access
 from coord.process.parent_death import die_with_parent
 from coord.process.supervisor import Supervisor
+from coord.workers.app.eager_imports import import_all_features
 from coord.workers.codecs.sealing import make_sealer
 from coord.workers.jobs.store import JobStore
 lazy from coord.workers.console import server  # its libraries are an extra
@@ -181,6 +182,7 @@ def console(
 
     if parent_pid is None:  # or the command that has started it says which store it is
         warn_own_store(endpoints)
+    import_all_features()
     gc.freeze()
     gc.set_threshold(_GC_THRESHOLD)
     return asyncio.run(until_signalled(served()))

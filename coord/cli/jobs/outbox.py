@@ -2,10 +2,12 @@
 
 import functools
 import logging
+import os
 import signal
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
+from functools import partial
 from typing import Any
 
 import attrs
@@ -17,6 +19,7 @@ from coord.cli.jobs.parts.application import app_option
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import CoordError
 from coord.process.exit_codes import ExitCode
+from coord.process.one_release import has_refused_import, refuse_other_releases
 from coord.process.parent_death import die_with_parent
 from coord.workers.app.app import App
 from coord.workers.app.load import load_app
@@ -154,10 +157,13 @@ def relay_(relays: list[Relay], once: bool, parent_pid: int | None) -> int:
     else:
         ending = {signal.SIGINT, signal.SIGTERM}
         signal.pthread_sigmask(signal.SIG_BLOCK, ending)  # also for the threads that start now
+        refuse_other_releases(partial(os.kill, os.getpid(), signal.SIGTERM))
         with ExitStack() as running:
             for relay in relays:
                 running.enter_context(relay)
             signal.sigwait(ending)
+        if has_refused_import():
+            raise click.ClickException("coord was upgraded while the relay was running; restart it")
     click.echo(f"{sum(relay.relayed for relay in relays)} rows enqueued")
     return ExitCode.OK
 

@@ -28,7 +28,7 @@ LARGE = {"rich", "yaml", "coord.workers.schedules.store", "coord.workers.pipelin
             ["job list", "job logs", "job wait", "queue list", "worker list"],
             {"structlog", "coord.workers.app.app"},
         ),
-        (["worker start"], {"coord.workers.worker.membership.chores"}),
+        (["worker start"], {"coord.workers.pipelines.chore"}),
     ],
 )
 def test_frequent_commands_skip_large_modules(commands, unneeded):

@@ -11,13 +11,13 @@ from operator import attrgetter, le
 import msgspec
 
 from coord.aliases import unit_of
-from coord.durations import exact_text
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.fields.headers import check_headers
-from coord.workers.jobs.fields.limit_names import check_limit
 from coord.workers.jobs.fields.names import ORDER_LIMITS, check_group, check_scoped_name
 from coord.workers.jobs.fields.partition_names import check_name_is_normalized
 from coord.workers.jobs.job import Backoff, Job
+lazy from coord.durations import exact_text
+lazy from coord.workers.jobs.fields.limit_names import check_limit
 
 YEAR_MS = 366 * 86_400_000
 TIME_MS_MAX = 10 * YEAR_MS  # maximum for waits and for how long outcomes are stored

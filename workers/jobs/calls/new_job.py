@@ -35,8 +35,8 @@ class Origin(msgspec.Struct, frozen=True):
     """
 
     id: JobId
-    compare: tuple[Compare, ...]
-    ops: tuple[DeleteRange, ...]
+    compare: "tuple[Compare, ...]"  # noqa: UP037  # stays lazy
+    ops: "tuple[DeleteRange, ...]"  # noqa: UP037
     revision: int
 
 

@@ -33,10 +33,10 @@ from coord.protocol.requests import (
 )
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.calls.checks import check_whole
-from coord.workers.jobs.fields.limit_names import name_of_text
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS, ORDER_LIMITS
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
+lazy from coord.workers.jobs.fields.limit_names import name_of_text
 
 WIDTH_MAX = 1_000_000
 FAN_OUT_KEYS = "@fan_out."

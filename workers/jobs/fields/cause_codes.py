@@ -7,7 +7,7 @@ calls `code_of`.
 import re
 from typing import Protocol
 
-from coord.workers.older.codes import code_of_old_text
+lazy from coord.workers.older.codes import code_of_old_text
 
 WORKER_LOST = "worker_lost"
 WORKER_LOST_UNCOUNTED = "worker_lost_uncounted"  # another job may have killed the worker

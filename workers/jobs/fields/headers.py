@@ -7,7 +7,7 @@ from contextlib import suppress
 import msgspec
 
 from coord.errors import ErrorCode, error_from
-from coord.recipes.parts.decoding import UNREADABLE
+lazy from coord.recipes.parts.decoding import UNREADABLE
 
 HEADERS_BYTES_MAX = 16 * 1024
 TRACE_HEADERS = frozenset({"traceparent", "tracestate", "baggage", "sentry-trace"})

@@ -10,8 +10,8 @@ from datetime import UTC, date, datetime
 
 from coord.errors import Misuse
 from coord.workers.jobs.fields.bad_arguments import BadArguments
-from coord.workers.jobs.fields.limit_names import limit_name, name_of_text
-from coord.workers.jobs.fields.templates import filled, named_arguments
+lazy from coord.workers.jobs.fields.limit_names import limit_name, name_of_text
+lazy from coord.workers.jobs.fields.templates import filled, named_arguments
 
 NAME_BYTES_MAX = 400
 DATE_CHARS = len("2026-03-01")

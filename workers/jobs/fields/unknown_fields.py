@@ -14,7 +14,7 @@ import msgspec
 from msgspec import inspect
 
 from coord.errors import Refused
-from coord.recipes.parts.decoding import UNREADABLE
+lazy from coord.recipes.parts.decoding import UNREADABLE
 
 _type_info: Callable[[type], inspect.Type] = functools.cache(inspect.type_info)
 

@@ -15,10 +15,10 @@ import msgspec
 
 from coord.client import ops
 from coord.protocol.requests import Txn
-from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.run_info import RunInfo, run_of
+lazy from coord.workers.jobs.fields.tracebacks import headline
+lazy from coord.workers.jobs.run_info import RunInfo, run_of
 
 CAUSE_CHARS_MAX = 500  # one transaction can end hundreds of jobs
 

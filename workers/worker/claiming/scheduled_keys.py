@@ -32,6 +32,9 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import Misuse
+from coord.workers.functions.call import unique_hash, without_defaults
+from coord.workers.functions.published import defaults_from, options_from
+from coord.workers.functions.task_arguments import name_stored
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.calls.options import Unique
 from coord.workers.jobs.calls.order import line_limit_in, order_limit, width_of
@@ -60,9 +63,6 @@ from coord.workers.worker.claiming.blocked_jobs import BlockedJobs
 from coord.workers.worker.held_job import Defer, HeldJob
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker.session_context import SessionContext
-lazy from coord.workers.functions.call import unique_hash, without_defaults
-lazy from coord.workers.functions.published import defaults_from, options_from
-lazy from coord.workers.functions.task_arguments import name_stored
 
 RECHECK_MS_MIN = 100
 RECHECK_MS_MAX = 10_000

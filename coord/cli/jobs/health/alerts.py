@@ -20,6 +20,7 @@ from coord.workers.alerts.receivers.base import Receiver
 from coord.workers.alerts.receivers.urls import create_receiver
 from coord.workers.alerts.receivers.webhooks import create_webhook
 from coord.workers.alerts.sender import Sender
+from coord.workers.app.eager_imports import import_all_features
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
@@ -126,6 +127,7 @@ def alerts(
         async with connecting(endpoints, timeout_ms) as client:
             yield JobStore(cast("JobClient", client), places)
 
+    import_all_features()
     output = configure_log("info", log_format)
     log.info("checking for problems", to=" ".join(receiver.label for receiver in receivers))
     try:

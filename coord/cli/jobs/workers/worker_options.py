@@ -20,13 +20,14 @@ from coord.process.echo import end_if_unread
 from coord.process.exit_codes import ExitCode
 from coord.process.init_process import stay_as_init
 from coord.process.parent_death import die_with_parent
+from coord.workers.app.eager_imports import import_for_plain_jobs
 from coord.workers.errors import CHECKS_FAILED, AppNotLoaded
 from coord.workers.jobs.keys import Places
 from coord.workers.service.failed_start import report_failed_start
 from coord.workers.service.new_release import request_reload
 from coord.workers.service.worker_process import Beside, log_line, serve
 from coord.workers.service.worker_relay import NAMED, WorkerRelay
-from coord.workers.worker.membership.chore_import import import_chores
+from coord.workers.worker.membership.chores import import_chores
 from coord.workers.worker.settings import (
     PLACES_OF_APP,
     PoolSettings,
@@ -64,10 +65,11 @@ def run_worker(options: dict[str, Any], beside: Beside | None = None) -> int:
     if options.get("reload_pid"):
         request_reload(options["reload_pid"])
         return ExitCode.OK
+    import_for_plain_jobs()
     if any(options[name] for name in ("until_empty", "max_jobs", "max_idle", "only_steward")):
         import_chores()  # otherwise, a short-lived worker might never act as the steward
     try:
-        names = ("read_from", "reload", "until_empty", "expect_space")
+        names = ("read_from", "reload", "until_empty", "expect_space", "log_level", "log_format")
         serving = {name: options[name] for name in names}
         serving["own"] = Connection.of(options["endpoints"], Access(), os.environ)
         serving["takes_declared_queues"] = not (options["queues"] or options["only_steward"])

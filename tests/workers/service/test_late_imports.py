@@ -1,0 +1,131 @@
+"""A worker imports a feature when it is first used, but never from another release."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import psutil
+import pytest
+
+import coord
+from coord.testing.local_cluster import started_cluster
+from coord.version import VERSION
+from coord.workers import App, Every
+from tests.processes import is_gone
+from tests.waiting import TIMEOUT_S, until
+
+pytestmark = [pytest.mark.real_start, pytest.mark.integration]
+
+MODULES_MAX = 650  # of coord, in a worker and its child together
+NEXT_VERSION = f"{VERSION}.post1"
+SHOP = """
+import importlib
+import pathlib
+from coord.version import VERSION
+from coord.workers import App, Backoff
+
+app = App()
+
+@app.job(name="version")
+def version() -> str:
+    return VERSION
+
+@app.job(name="mark")
+def mark() -> None:
+    pathlib.Path("marked").touch()
+
+@app.job(name="use_feature", max_attempts=2, backoff=Backoff(base_ms=10))
+def use_feature() -> str:
+    importlib.import_module("coord.workers.events.webhook")
+    return VERSION
+
+@app.job(name="follow_up", max_attempts=1)
+def follow_up() -> str:
+    version.enqueue().status()
+    return VERSION
+"""
+declarations = App()
+
+
+@declarations.job(name="version")
+def version() -> str: ...
+@declarations.job(name="mark")
+def mark() -> None: ...
+@declarations.job(name="use_feature")
+def use_feature() -> str: ...
+@declarations.job(name="follow_up", max_attempts=1)
+def follow_up() -> str: ...
+
+
+class Site:
+    """A member, and a worker with one child."""
+
+    def __init__(self, folder, stack):
+        self.folder = folder
+        self._stack = stack
+        (folder / "shop.py").write_text(SHOP)
+        (folder / "data").mkdir()
+        self._endpoints = stack.enter_context(started_cluster(folder / "data", nodes=1)).endpoints
+        self.app = stack.enter_context(closing(App(self._endpoints)))
+
+    def start_worker(self, **variables):
+        log = self._stack.enter_context((self.folder / "log").open("w"))
+        worker = psutil.Popen(
+            [sys.executable, "-m", "coord", "worker", "start", "-A", "shop", "-c1", "--name=old"],
+            cwd=self.folder,
+            env=os.environ | {"COORD_ENDPOINTS": self._endpoints} | variables,
+            stdout=log,
+            stderr=subprocess.STDOUT,
+        )
+        self._stack.enter_context(worker)
+        self._stack.callback(lambda: is_gone(worker.pid) or worker.terminate())
+        until(lambda: "became steward" in self.log(), self.log)
+        return worker
+
+    def run(self, function):
+        return self.app.enqueue(function.call()).result(timeout=TIMEOUT_S)
+
+    def log(self):
+        return (self.folder / "log").read_text()
+
+
+@pytest.fixture
+def site(tmp_path):
+    with ExitStack() as stack:
+        yield Site(tmp_path, stack)
+
+
+def test_a_worker_of_plain_jobs_imports_few_modules(site):
+    """If this fails, mark the import of a feature as `lazy`; see CONTRIBUTING.md."""
+    worker = site.start_worker(PYTHONPROFILEIMPORTTIME="1")
+    assert site.run(follow_up) == site.run(version) == VERSION
+    worker.terminate()
+    assert worker.wait(TIMEOUT_S) == 0
+    imported = set(re.findall(r"\| +(coord\.[\w.]+)$", site.log(), re.MULTILINE))
+    assert "coord.workers.steward.due" in imported
+    assert [name for name in imported if name.endswith(".chore")] == ["coord.workers.steward.chore"]
+    assert len(imported) <= MODULES_MAX
+
+
+def test_after_an_upgrade_in_place_new_features_run_in_processes_of_the_new_release(site):
+    installed = site.folder / "installed"
+    unfinished = shutil.ignore_patterns("*.pyc.*")  # other processes may be writing them
+    shutil.copytree(Path(coord.__file__).parent, installed / "coord", ignore=unfinished)
+    worker = site.start_worker(PYTHONPATH=str(installed))
+    assert site.run(version) == VERSION
+
+    (installed / "coord/version.py").write_text(f'VERSION = "{NEXT_VERSION}"\n')
+    assert site.run(follow_up) == VERSION
+    assert site.run(use_feature) == NEXT_VERSION
+    site.app.schedule("often", Every(interval=1), mark.call())
+    until((site.folder / "marked").exists, site.log)
+    until(lambda: "became steward worker=old-steward" in site.log(), site.log)
+
+    descendants = worker.children(recursive=True)
+    worker.terminate()
+    assert worker.wait(TIMEOUT_S) == 0
+    until(lambda: all(is_gone(process.pid) for process in descendants))
