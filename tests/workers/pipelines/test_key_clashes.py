@@ -61,4 +61,4 @@ def test_digests_take_nothing_from_what_a_job_may_spawn(stage):
         spawned("replace", [("{a}-{b}", a * 50, str(n), n) for n in range(900)], stage=stage)[0]
         for a in ("xx", "x-")
     )
-    assert 800 < len(plain) == len(doubtful) < 900
+    assert plain == doubtful == list(range(900))
