@@ -16,7 +16,7 @@ from typing import NoReturn
 from attrs import define, field
 
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
-from coord.workers.jobs.fields.headers import SCHEDULE_RULE, STAGE_KEY
+from coord.workers.jobs.fields.headers import LENT_KEY, SCHEDULE_RULE, STAGE_KEY
 from coord.workers.jobs.fields.limit_names import rule_names
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, decode_outcome
 from coord.workers.jobs.keys import Places, unique_of
@@ -302,6 +302,21 @@ class JobRules:
         is_borrowed = may_borrow and job.unique != job_key.of
         return is_borrowed and all(state is Gone.GONE or state in ENDED for state in other_states)
 
+    def _is_lent(self, unique: str) -> bool:
+        """Tell whether a key has one holder, which knows that it has lent it, and one borrower."""
+        entries = [
+            self.jobs[job_id]
+            for job_id, job_keys in self._job_keys.items()
+            if any((key.kind, key.of) == (Kind.UNIQUE, unique) for key in job_keys.values())
+        ]
+        jobs = [each.job for each in entries if each.state not in (Gone.GONE, *ENDED)]
+        lenders = sum(job.unique == unique and LENT_KEY in job.headers for job in jobs)
+        borrowers = sum(
+            job.unique != unique and (SCHEDULE_RULE in job.headers or STAGE_KEY in job.headers)
+            for job in jobs
+        )
+        return (len(jobs), lenders, borrowers) == (2, 1, 1)
+
     def _check_shared(self, job_keys: list[JobKey]) -> None:
         """Check the rules that span several jobs: unique keys and concurrency limits."""
         for job_key in job_keys:
@@ -310,6 +325,7 @@ class JobRules:
                 and self._unique[job_key.of] > 1
                 and not self._shares(job_key)
                 and not self._borrows_from_ended_job(job_key)
+                and not self._is_lent(job_key.of)
             ):
                 self._fail(job_key.job, f"is not the only one with the unique key {job_key.of}")
             if job_key.kind is not Kind.ADMITTED:

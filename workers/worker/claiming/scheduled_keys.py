@@ -9,10 +9,12 @@ see `operations.collisions`.
 A durable function keeps the key until it ends. Its first record detaches the entry from the lease,
 and stores the key in the job as `_declared_key`. Below format level 9, it only borrows the key.
 
-A job lets newer jobs go first for PATIENCE_MS, in which a chain of spawns usually ends. Then it
-borrows the key from a newer holder that is waiting. That holder gets the header LENT_KEY, and waits
-in turn. So every lasting wait is for an older job, as with order keys, and no cycle lasts. If
-the holder is under way, the job leaves a request, for which the steward delays the next spawn.
+The job of a stage borrows the key from a holder that is waiting, because that wait may be long, or
+for the pipeline itself. The holder gets the header LENT_KEY, and waits in turn. If the holder is
+under way, the job leaves a request, for which the steward delays the next spawn.
+
+The job of a schedule borrows only from a newer holder, and only after PATIENCE_MS, in which a chain
+of spawns usually ends. So its every lasting wait is for an older job, and no cycle lasts.
 
 A job does not wait for a holder that waits for its order key, directly or through other jobs; see
 `blocked_jobs`. It runs without the unique key then, and the order key keeps the two apart.
@@ -91,6 +93,9 @@ async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | N
     if LENT_KEY in job.headers:
         is_borrowed = await until_answered(partial(_has_borrower, context, held), on_outage)
         return Defer(_choose_recheck_time(context, job)) if is_borrowed else None
+    has_level_9 = partial(context.job_space.levels.is_reached, 9)
+    if job.is_staged and not await until_answered(has_level_9):  # it could not borrow the key
+        return None
     unique = job._declared_key or job.headers.get(SCHEDULE_KEY) or _compute_key(context, held)
     if not unique:
         return None
@@ -105,7 +110,7 @@ async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | N
             return Defer(_choose_recheck_time(context, job), _choose_limits(context, job, unique))
         held.note_borrowed_key(unique)
         is_durable = not job._declared_key and context.pool.known.has_durable([job.name])
-        if is_durable and await until_answered(partial(context.job_space.levels.is_reached, 9)):
+        if is_durable and await until_answered(has_level_9):
             held.update_job(replace(held.job, _declared_key=unique))
     return None
 
@@ -154,11 +159,12 @@ async def _try_take(context: SessionContext, unique: str, held: HeldJob) -> bool
 async def _ask_to_borrow(
     context: SessionContext, unique: str, held: HeldJob, holder_id: JobId
 ) -> PendingTxn | None:
-    """Return the transaction that makes a holder wait for an overdue job; None to keep waiting."""
+    """Return the transaction that makes a holder wait for this job; None to keep waiting."""
     job_space = context.job_space
     is_overdue = context.timer.now_unix_ms() - held.job.created_unix_ms >= PATIENCE_MS
     is_older = held.id.item[1:] < holder_id.item[1:]  # without the digit of the priority
-    if not (is_overdue and is_older and await job_space.levels.is_reached(9)):
+    may_borrow = held.job.is_staged or (is_overdue and is_older)
+    if not (may_borrow and await job_space.levels.is_reached(9)):
         return None
     request_key = context.places.unique_request(unique)
 

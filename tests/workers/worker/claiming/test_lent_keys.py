@@ -4,7 +4,17 @@ import contextvars
 
 import pytest
 
-from coord.workers import App, Context, Flow, Kit, Order, PipelineBuilder, Unique
+from coord.workers import (
+    App,
+    Context,
+    Flow,
+    Gate,
+    Kit,
+    Order,
+    PipelineBuilder,
+    PipelineDone,
+    Unique,
+)
 from coord.workers.worker.claiming import scheduled_keys
 
 
@@ -44,8 +54,10 @@ class Poller:
         self.app.pipelines.start(builder.build())
 
 
-@pytest.mark.parametrize(("way", "run_s", "delay_s"), [("stage", 0, 55), ("schedule", 55, 0)])
-def test_a_chain_of_spawns_lets_the_job_run_and_then_continues(way, run_s, delay_s):
+@pytest.mark.parametrize(
+    ("way", "run_s", "delay_s", "earlier_calls"), [("stage", 0, 55, 1), ("schedule", 55, 0, 7)]
+)
+def test_a_chain_of_spawns_lets_the_job_run_and_then_continues(way, run_s, delay_s, earlier_calls):
     poller = Poller(run_s=run_s, delay_s=delay_s)
     with poller.kit as kit:
         poller.poll.enqueue("sales", "chain", 9)
@@ -54,7 +66,26 @@ def test_a_chain_of_spawns_lets_the_job_run_and_then_continues(way, run_s, delay
         else:
             poller.app.schedule("nightly", "0 1 * * *", poller.poll.call("sales", "nightly"))
         kit.advance(minutes=13)
-    assert poller.calls == [*["chain"] * 7, "nightly", *["chain"] * 3]
+    assert poller.calls == [
+        *["chain"] * earlier_calls,
+        "nightly",
+        *["chain"] * (10 - earlier_calls),
+    ]
+    assert not poller.has_overlapped
+
+
+@pytest.mark.parametrize("policy", ["keep", "replace", "debounce"])
+@pytest.mark.parametrize("wait", ["delay", "gate"])
+def test_a_stage_runs_before_an_older_holder_that_is_waiting(wait, policy):
+    poller = Poller(policy)
+    poller.app.declare_gate(Gate("after", PipelineDone("nightly"), queue="after"))
+    options = {"delay": "3m"} if wait == "delay" else {"queue": "after"}
+    with poller.kit as kit:
+        poller.poll.options(**options).enqueue("sales", "chain")
+        kit.run()
+        poller.start_stage(poller.poll, "sales", "nightly")
+        kit.advance(minutes=4)
+    assert poller.calls == ["nightly", "chain"]
     assert not poller.has_overlapped
 
 
@@ -73,8 +104,8 @@ def test_a_chain_of_durable_functions_lets_the_job_run():
     with Kit(app, check_flows=False) as kit:
         poll.enqueue("chain")
         pipeline = app.pipelines.start(builder.build())
-        kit.advance(minutes=9)
-        assert calls == [*["chain"] * 7, "nightly", *["chain"] * 2]
+        kit.advance(minutes=3)
+        assert calls == ["chain", "nightly", "chain", "chain"]
         assert app.pipelines.status(pipeline).state.value == "done"
 
 
@@ -92,7 +123,7 @@ def test_crossed_unique_keys_and_order_keys_do_not_deadlock():
         in_line("a").enqueue("stock", "chain")
         in_line("b").enqueue("sales", "chain")
         poller.app.jobs.resume("default")
-        kit.advance(minutes=9)
+        kit.advance(minutes=2)
     assert sorted(poller.calls) == ["chain", "chain", "stage a", "stage b"]
 
 
@@ -135,7 +166,7 @@ def test_a_durable_borrower_can_wait_for_the_holder(priority):
 
 @pytest.mark.parametrize("holder", ["function", "job behind the function"])
 @pytest.mark.parametrize("child_order", ["ann", "bob"])
-def test_a_job_passes_a_holder_only_if_that_waits_for_its_order_key(holder, child_order):
+def test_a_job_passes_a_started_function_only_if_that_waits_for_its_order_key(holder, child_order):
     app = App()
     calls = []
 
@@ -165,4 +196,5 @@ def test_a_job_passes_a_holder_only_if_that_waits_for_its_order_key(holder, chil
             others.append("holder")
         app.pipelines.start(builder.build())
         kit.advance(seconds=20)
-    assert calls == (["stage", *others] if child_order == "ann" else [*others, "stage"])
+    is_first = child_order == "ann" or holder != "function"  # a started function never lends
+    assert calls == (["stage", *others] if is_first else [*others, "stage"])
