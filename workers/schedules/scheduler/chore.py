@@ -49,7 +49,7 @@ from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import decode_run
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.gaps import paused_until
-from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState
+from coord.workers.schedules.schedule import Backfill, Overlap, Schedule, ScheduleState
 from coord.workers.schedules.scheduler.approval_turns import plan_turn_releases
 from coord.workers.schedules.scheduler.beat_queues import RECHECK_MS, without_beat
 from coord.workers.schedules.scheduler.cache import ScheduleCache
@@ -174,7 +174,8 @@ class _Scheduler:
         for names in batched(list(due_by_name), BATCH_SCHEDULES, strict=False):
             for snapshot in await self._load_snapshots(names):
                 self._cache.remember(snapshot)
-                step = snapshot.state and plan(snapshot.schedule, snapshot.state, None, None, now)
+                state = snapshot.state
+                step = state and await self._plan(snapshot.schedule, state, None, None, now)
                 if step and step.starts:
                     due_by_name[snapshot.schedule.name] = step.starts[0].due_unix_ms
         oldest_first = sorted(due_by_name, key=due_by_name.__getitem__)
@@ -323,6 +324,26 @@ class _Scheduler:
         holder = Interval(run.info.due_unix_ms, Cause.RUN, 0, run.info.previous_unix_ms)
         return evolve(snapshot, state=msgspec.structs.replace(state, holder=holder))
 
+    async def _plan(
+        self,
+        schedule: Schedule,
+        state: ScheduleState,
+        active_run: str | None,
+        backfill: Backfill | None,
+        now_unix_ms: int,
+        *,
+        running: int = 0,
+    ) -> Plan | None:
+        """Call `plan`. Read whether a pipeline is awaited only if its times would be merged."""
+        plan_step = partial(
+            plan, schedule, state, active_run, backfill, now_unix_ms, running=running
+        )
+        step = plan_step()
+        if step and schedule.pipeline and any(run.merged_from_unix_ms for run in step.starts):
+            key = self._tenure.places.awaited_schedule(schedule.name)
+            return plan_step(is_awaited=bool((await self._tenure.client.get(key)).kvs))
+        return step
+
     async def _prepare_step(
         self, snapshot: ScheduleSnapshot
     ) -> tuple[ScheduleSnapshot, PendingTxn] | None:
@@ -334,7 +355,7 @@ class _Scheduler:
         now = self._timer.now_unix_ms()
         state = snapshot.state or ScheduleState(settled_unix_ms=now)
         active_run = None if snapshot.schedule.overlap is Overlap.ALLOW else snapshot.active_run
-        planned = plan(
+        planned = await self._plan(
             snapshot.schedule, state, active_run, snapshot.backfill, now, running=snapshot.running
         )
         if (
@@ -343,7 +364,7 @@ class _Scheduler:
             and await self._waits_for_children(snapshot.schedule.name, planned)
         ):
             # The backfill must wait, but the regular runs continue.
-            regular_plan = plan(snapshot.schedule, state, active_run, None, now)
+            regular_plan = await self._plan(snapshot.schedule, state, active_run, None, now)
             planned = evolve(regular_plan, backfill=snapshot.backfill) if regular_plan else None
         if planned is None:
             if snapshot.state is not None:

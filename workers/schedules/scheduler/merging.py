@@ -6,7 +6,8 @@ also have the same period.
 
 Without `covers`, there is one run even for several days. The earlier days are holes unless that run
 reads its interval; see `timetable.ledger`. Only a pipeline that waits for queues, signals, run
-times or other runs gets a run for each day, because those gates describe the input of one day.
+times or other runs gets a run for each day, because those gates describe the input of one day. So
+does a pipeline that a `RunDone` waits for, because a hole would stop the runs of that schedule.
 
 A pipeline that counts successes merges no times without `covers`. The count is that of one
 interval, so a part of the input of a merged run would reach it.
@@ -23,13 +24,15 @@ from coord.workers.timetable.coverage import parse_covers
 from coord.workers.timetable.intervals import Interval
 
 
-def take_merged(state: ScheduleState, schedule: Schedule) -> tuple[ScheduleState, Interval]:
+def take_merged(
+    state: ScheduleState, schedule: Schedule, *, is_awaited: bool
+) -> tuple[ScheduleState, Interval]:
     """Remove the oldest waiting times that can share a run; return the new state and that run."""
     first = state.owed[0].first
     if not schedule.covers and _counts_successes(schedule):
         return without_first_waiting(state), first
     rule = schedule.rule
-    covers = schedule.covers or ("same day" if _waits_for_its_day(schedule) else "")
+    covers = schedule.covers or ("same day" if is_awaited or _waits_for_its_day(schedule) else "")
     coverage = parse_covers(covers) if covers else None
 
     def has_same_period(span: Owed) -> bool:

@@ -92,6 +92,7 @@ def plan(
     now_unix_ms: int,
     *,
     running: int = 0,
+    is_awaited: bool = False,
 ) -> Plan | None:
     """Return the next step of a schedule; None if there is nothing to do.
 
@@ -102,8 +103,11 @@ def plan(
         backfill: the requested backfill, if any.
         now_unix_ms: the current time.
         running: the number of runs that hold its unique key, of which a backfill can have several.
+        is_awaited: whether it starts a pipeline that a `RunDone` waits for.
     """
-    regular_step = _plan_regular_step(schedule, state, active_run, now_unix_ms)
+    regular_step = _plan_regular_step(
+        schedule, state, active_run, now_unix_ms, is_awaited=is_awaited
+    )
     if backfill is None:
         return regular_step
     backfill_step = _plan_backfill_step(
@@ -121,7 +125,12 @@ def plan(
 
 
 def _plan_regular_step(
-    schedule: Schedule, state: ScheduleState, active_run: str | None, now_unix_ms: int
+    schedule: Schedule,
+    state: ScheduleState,
+    active_run: str | None,
+    now_unix_ms: int,
+    *,
+    is_awaited: bool,
 ) -> Plan | None:
     """Return the next step for the rule's own times, ignoring backfills; None for no step.
 
@@ -130,7 +139,7 @@ def _plan_regular_step(
     if schedule.paused or (state.owed and paused_until(schedule.rule, now_unix_ms)):
         return None
     if schedule.overlap is Overlap.MERGE:
-        return _plan_merge(schedule, state, active_run, now_unix_ms)
+        return _plan_merge(schedule, state, active_run, now_unix_ms, is_awaited=is_awaited)
     if state.owed and (active_run is None or schedule.overlap is Overlap.ALLOW):
         new_state = msgspec.structs.replace(
             without_first_waiting(state), asked_to_end="", skipped_in_a_row=0
@@ -296,7 +305,12 @@ def _plan_queue_all(
 
 
 def _plan_merge(
-    schedule: Schedule, old_state: ScheduleState, active_run: str | None, now_unix_ms: int
+    schedule: Schedule,
+    old_state: ScheduleState,
+    active_run: str | None,
+    now_unix_ms: int,
+    *,
+    is_awaited: bool,
 ) -> Plan | None:
     """Plan a `MERGE` step: let all ready times wait, and start one run for the oldest of them."""
     state = _reset_if_settled_ahead(old_state, now_unix_ms)
@@ -304,7 +318,7 @@ def _plan_merge(
         state = _queue_until(state, schedule.rule, max(times[-1], now_unix_ms - schedule.jitter_ms))
     if active_run is not None or not state.owed:
         return Plan(state) if state != old_state else None
-    state, interval = take_merged(state, schedule)
+    state, interval = take_merged(state, schedule, is_awaited=is_awaited)
     cause = Cause.BUFFERED if old_state.owed else Cause.DUE
     state = msgspec.structs.replace(state, asked_to_end="", skipped_in_a_row=0)
     return Plan(state, (msgspec.structs.replace(interval, cause=cause),))

@@ -144,26 +144,17 @@ def test_earlier_days_are_holes_unless_the_late_run_reads_its_interval(
 
 
 @pytest.mark.parametrize(
-    ("kind", "stage", "read", "left_out"),
+    ("read", "left_out"),
     [
-        pytest.param("job", "", lambda run: run.day, [2, 3], id="day"),
-        pytest.param("pipeline", "job", lambda run: run.day, [2, 3], id="day of a stage"),
-        pytest.param("job", "", str, [], id="nothing"),
-        pytest.param("job", "", lambda run: (run.day, run.interval), [], id="interval"),
+        pytest.param(lambda run: run.day, [2, 3], id="day"),
+        pytest.param(str, [], id="nothing"),
+        pytest.param(lambda run: (run.day, run.interval), [], id="interval"),
     ],
 )
-def test_run_done_waits_for_the_days_that_a_late_run_has_left_out(kind, stage, read, left_out):
+def test_run_done_waits_for_the_days_that_a_late_run_has_left_out(read, left_out):
     app = App()
-    days = declare_billing(app, kind, read)
-    reports = []
-
-    @app.job
-    def total() -> None:
-        reports.append(sorted(days))
-
-    report = PipelineBuilder("report")
-    report.stage(total, gate=RunDone("billing", stage=stage))()
-    app.periodic("0 6 4 * *", report.build())
+    days = declare_billing(app, "job", read)
+    reports = declare_report(app, days)
     with Kit(app, start=START) as kit:
         kit.advance(hours=4)
         kit.advance(days=3, workers=False)
@@ -173,6 +164,33 @@ def test_run_done_waits_for_the_days_that_a_late_run_has_left_out(kind, stage, r
             kit.schedules.start_backfill("billing", START, missing=True)
             kit.advance(minutes=1)
     assert reports == [[1, *left_out, 4]]
+
+
+@pytest.mark.parametrize("stage", ["", "job"])
+def test_a_pipeline_that_run_done_waits_for_runs_each_missed_day(stage):
+    app = App()
+    days = declare_billing(app, "pipeline", lambda run: run.day)
+    reports = declare_report(app, days, stage)
+    with Kit(app, start=START) as kit:
+        kit.advance(hours=4)
+        kit.advance(days=3, workers=False)
+        kit.advance(hours=3)
+    assert days == [1, 2, 3, 4]
+    assert reports == [days]
+
+
+def declare_report(app, days, stage=""):
+    """Declare a pipeline that waits for four days of billing; return the days that it has seen."""
+    reports = []
+
+    @app.job
+    def total() -> None:
+        reports.append(sorted(days))
+
+    report = PipelineBuilder("report")
+    report.stage(total, gate=RunDone("billing", stage=stage))()
+    app.periodic("0 6 4 * *", report.build())
+    return reports
 
 
 def test_each_day_of_a_pipeline_waits_for_its_own_signal():
