@@ -28,7 +28,6 @@ Logs and errors:
   stacks              the stack trace of a job that is about to be killed
   crash_stacks        the stack trace after a segmentation fault
   exception_text      formats exceptions safely
-  unanswered_requests  whether an exception shows a refused request, or one with an unknown result
   breakpoints         explains why `breakpoint()` does not work in a worker
 
 Work that an attempt leaves running:

@@ -32,7 +32,6 @@ from coord.workers.child.process import end_copy, rss_bytes
 from coord.workers.child.result_encoding import BadResult as BadResult
 from coord.workers.child.result_encoding import encode_or_paginate, fitting_note
 from coord.workers.child.result_encoding import encode_result as encode_result
-from coord.workers.child.unanswered_requests import find_service_failure, is_unanswered
 from coord.workers.child_protocol import (
     LOG_BYTES_MAX,
     SNOOZE_LOG_CHARS_MAX,
@@ -51,6 +50,7 @@ from coord.workers.child_protocol import (
 from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.errors import BadArguments, SoftLimitExceeded, WorkerStopping
 from coord.workers.flows.replay.failures import is_deliberate, is_lasting
+from coord.workers.flows.replay.service_failures import find_service_failure, is_unanswered
 from coord.workers.functions.context import (
     CallRejected,
     Declaration,

@@ -1,10 +1,11 @@
 """Without options, only a deliberate failure undoes the work of a durable function."""
 
+import asyncio
 import json
 
 import pytest
 
-from coord.workers import App, Flow, Kit, NoRetry, State, StepFailed
+from coord.workers import App, AsyncFlow, Flow, Kit, NoRetry, State, StepFailed
 
 pytestmark = pytest.mark.quick
 
@@ -114,6 +115,38 @@ def test_an_outage_suspends_the_function_until_it_is_over(problem, where):
         kit.advance(days=1)
         assert handle.status().state is State.DONE
     assert shop.ledger == ["charged", "shipped"]
+
+
+@pytest.mark.parametrize(
+    ("caught", "outcome"),
+    [(Exception, "shipped"), (StepFailed, "shipped"), (None, "shipped"), (OSError, "cancelled")],
+)
+def test_only_a_clause_that_names_an_outage_shortens_the_retries(caught, outcome):
+    app = App()
+    ledger = []
+    outage = [True]
+
+    async def book(line: str) -> None:
+        if outage and line == "shipped":
+            refuse_connection()
+        ledger.append(line)
+
+    @app.job
+    async def fulfil(flow: AsyncFlow) -> None:
+        if caught is None:
+            await asyncio.gather(flow.step(book, "shipped"), return_exceptions=True)
+            return
+        try:
+            await flow.step(book, "shipped")
+        except caught:
+            await flow.step(book, "cancelled")
+
+    with Kit(app, check_flows=False) as kit:
+        fulfil.enqueue()
+        kit.advance(minutes=30)
+        outage.clear()
+        kit.advance(hours=1)
+    assert ledger == [outcome]
 
 
 @pytest.mark.parametrize("where", ["child", "reraised"])

@@ -115,7 +115,8 @@ class Order:
         (uncaught, lambda: caused_by(KeyError("sofa")), 360, ["refunded"]),
         (uncaught, lambda: caused_by(URLError("503")), 360, []),
         (uncaught, lambda: caused_by(TimeoutError()), 360, []),
-        (falls_back, ConnectionError, 5, ["fallback"]),
+        (falls_back, FileNotFoundError, 5, ["fallback"]),
+        (falls_back, ConnectionError, 360, ["fallback"]),
         (falls_back, NameError, 0, []),
         (reraises, ConnectionError, 360, []),
         (translates, lambda: URLError("422"), 360, ["refunded"]),
@@ -195,9 +196,9 @@ def test_a_bug_is_tried_daily():
 @pytest.mark.parametrize(
     ("body", "outage_minutes", "state"),
     [
-        (raises_later, 20, State.DONE),
+        (raises_later, 480, State.DONE),
         (translates, 480, State.DONE),
-        (raises_after_a_step, 20, State.LATER),
+        (raises_after_a_step, 480, State.LATER),
         (translates_single_attempt, 20, State.LATER),
     ],
 )
@@ -231,8 +232,9 @@ async def in_gather(flow, ship):
 @pytest.mark.parametrize(
     ("error", "has_fallback", "expected"),
     [
-        (ConnectionError, True, ["fallback"]),
-        (ConnectionError, False, ["shipped"]),
+        (FileNotFoundError, True, ["fallback"]),
+        (FileNotFoundError, False, ["shipped"]),
+        (ConnectionError, True, ["shipped"]),
         (NameError, True, ["shipped"]),
     ],
 )

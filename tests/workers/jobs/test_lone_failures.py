@@ -144,15 +144,21 @@ def test_the_first_victim_of_an_outage_is_waited_for_although_no_other_job_can_f
     assert (list(shop.sent), shop.notes) == ([1, 2], [("report", int(shop.sent[2]))])
 
 
-def test_an_unreachable_server_is_a_bad_input_if_other_jobs_succeed_meanwhile():
-    shop = Shop(order=SKIPPED)
-    shop.error = TimeoutError()
+@pytest.mark.parametrize("options", [{"order": SKIPPED}, {}])
+@pytest.mark.parametrize("error", [TimeoutError, ConnectionRefusedError])
+def test_an_outage_of_one_provider_is_waited_for_although_other_jobs_succeed(error, options):
+    shop = Shop(**options)
+    shop.error = error
     with shop as kit:
-        bad = shop.send.enqueue(-1)
-        kit.advance(seconds=1)
-        shop.send.enqueue(1)
-        kit.advance(minutes=6)
-        assert bad.status().state is State.DEAD
+        first = shop.send.enqueue(-1)
+        shop.start_report(Drained("out"))
+        for item in range(2, 12):
+            shop.app.enqueue_many([shop.send.call(-item), shop.send.call(item)])
+            kit.advance(minutes=3)
+        assert "shows that a service is unavailable" in shop.explain(first)
+        shop.error = None
+        kit.advance(minutes=35)
+    assert (len(shop.sent), shop.notes) == (21, [("report", int(max(shop.sent.values())))])
 
 
 def test_one_success_in_an_outage_kills_no_job():

@@ -8,9 +8,9 @@ import pytest
 
 from coord.testing.local import in_loop
 from coord.workers import App, AsyncKit, Context, Kit, Order, Snooze, State, Unique
-from coord.workers.child.unanswered_requests import find_service_failure, is_unanswered
 from coord.workers.doctor.facts import quick_facts
 from coord.workers.doctor.findings import findings
+from coord.workers.flows.replay.service_failures import find_service_failure, is_unanswered
 from coord.workers.overview.reader import read_overview
 
 pytestmark = pytest.mark.quick

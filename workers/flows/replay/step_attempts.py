@@ -69,6 +69,7 @@ from coord.workers.flows.replay.handlers import (
     specific_classes,
 )
 from coord.workers.flows.replay.run import Run
+from coord.workers.flows.replay.service_failures import find_service_failure
 from coord.workers.flows.source import callers, calling_frame, is_library
 from coord.workers.flows.steps import Step
 from coord.workers.flows.values import can_be_kept
@@ -484,7 +485,8 @@ class StepAttempts:
     def _get_patience_ms(self, call: Call, error: Exception) -> int:
         """Return for how long a step gets default retries, given its latest error.
 
-        If the function has an answer to the error, waiting for hours would delay that answer.
+        If the function has an answer to the error, waiting for hours would delay that answer. An
+        outage usually passes, so only a clause that names a specific class is an answer to one.
         """
         run = self._run
         declared = run.declared
@@ -497,7 +499,10 @@ class StepAttempts:
             return 0
         handlers = run.find_handlers()
         is_own_verdict = is_intended and all(leaf.__cause__ is None for leaf in leaves(error))
-        has_answer = handlers.answer(error, declared.module) or (
+        is_expected = not find_service_failure(error) or handlers.catch(
+            specific_classes(error), also_later=False
+        )
+        has_answer = (is_expected and handlers.answer(error, declared.module)) or (
             is_own_verdict
             and (run.guards_undos or self._is_caught(call, error, handlers, is_mistake=False))
         )

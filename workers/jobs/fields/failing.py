@@ -4,7 +4,9 @@ from typing import ClassVar, Literal
 
 from coord.workers.jobs.fields.unknown_fields import Rewritten
 
-type Verdict = Literal["", "no success", "outage", "old workers", "aside", "last attempt"]
+type Verdict = Literal[
+    "", "no success", "outage", "unavailable", "old workers", "aside", "last attempt"
+]
 type Wakeup = Literal["", "wanted", "used"]
 
 

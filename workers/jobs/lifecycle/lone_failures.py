@@ -13,8 +13,9 @@ for five minutes although its function works. Each failure is judged again:
 A job is *dispensable* if the program says how it continues without the job. For what stepping
 aside means, see `aside_jobs`.
 
-An error that shows an unavailable service, such as a timeout, outweighs an earlier success. Only a
-success since the job's first attempt started shows that this service is the job's own.
+An error that shows an unavailable service, such as a timeout, is never taken for a bad input,
+because the jobs that succeed may use another service. Such a job gives way only to the next run of
+its pipeline, which repeats its work, and only after a success since its first attempt started.
 
 In an outage, no success wakes the retries until one of them is due. So if requests are refused,
 which has no effect, the job that began to fail last is retried every five minutes.
@@ -55,6 +56,8 @@ _EXPLANATIONS: Mapping[Verdict, str] = {
     " an outage",
     "outage": "work that depends on it waits, because several jobs of {name} have begun to fail"
     " since the last one succeeded, as in an outage",
+    "unavailable": "work that depends on it waits, because its error shows that a service is"
+    " unavailable",
     "old workers": "it fails although other jobs of {name} succeed, but work that depends on it"
     " waits until all workers use format level 9",
     "aside": "it fails although other jobs of {name} succeed, so Drained conditions and later runs"
@@ -171,12 +174,15 @@ def judge(
     verdict = find_objection(since_unix_ms, evidence)
     if failure.is_service_down and evidence.success_unix_ms < failing.began_unix_ms:
         verdict = "no success"
-    is_probe = verdict in _WAITED_FOR and failure.was_refused and evidence.is_latest
-    latest_unix_ms = _find_time_before_next_spawn(job, dependents, now_unix_ms)
-    limit_unix_ms = now_unix_ms + HOLD_UP_MS if is_probe else 0
+    limit_unix_ms = 0
     if not verdict:
         alone_unix_ms = max(since_unix_ms + HOLD_UP_MS, evidence.recovery_unix_ms + RECOVERY_MS)
         verdict, limit_unix_ms = _judge_lone_job(job, failure, alone_unix_ms, dependents)
+    is_waited_for = verdict in (*_WAITED_FOR, "unavailable")
+    is_probe = is_waited_for and failure.was_refused and evidence.is_latest
+    if is_probe:
+        limit_unix_ms = now_unix_ms + HOLD_UP_MS
+    latest_unix_ms = _find_time_before_next_spawn(job, dependents, now_unix_ms)
     latest_unix_ms = min(filter(None, (latest_unix_ms, limit_unix_ms)), default=0)
     due_unix_ms = failure.due_unix_ms
     if latest_unix_ms and not failure.is_wait_stated:
@@ -186,7 +192,7 @@ def judge(
         failing = Failing(since_unix_ms, verdict, has_used_key=failing.has_used_key)
         return replace(job, attempts_max=failure.attempt + 1, _failing=failing), due_unix_ms
     # An earlier success is weak evidence: the job may be the first victim of an outage.
-    may_be_outage = verdict in _WAITED_FOR or evidence.success_unix_ms < since_unix_ms
+    may_be_outage = is_waited_for or evidence.success_unix_ms < since_unix_ms
     wakeup: Wakeup = "wanted" if may_be_outage else ""
     if failing.wakeup == "used":
         wakeup = "used"
@@ -212,14 +218,14 @@ def _judge_lone_job(
     if failure.unix_ms < alone_unix_ms:
         return "", min(alone_unix_ms, failure.unix_ms + HOLD_UP_MS)
     soon_unix_ms = failure.unix_ms + LAST_WAIT_MS
-    if dependents.is_dispensable:
+    if dependents.is_dispensable and not failure.is_service_down:
         return "last attempt", soon_unix_ms
     # A pipeline keeps its turn, because runs may share a staging area. So it has to end in time.
     if job.is_staged and dependents.next_runs_unix_ms:
         end_unix_ms = dependents.next_runs_unix_ms[0] - PIPELINE_LEAD_MS
         if failure.due_unix_ms >= end_unix_ms:
             return "last attempt", max(end_unix_ms, soon_unix_ms)
-    return "aside", 0
+    return "unavailable" if failure.is_service_down else "aside", 0
 
 
 def _find_time_before_next_spawn(job: Job, dependents: Dependents, now_unix_ms: int) -> int:
