@@ -25,9 +25,11 @@ GROUPS = {
     "schedules": (
         "hourly_poll", "hourly_covers", "hourly_spawn", "daily_day", "daily_message", "daily_pair",
     ),
-    "stopping_pipelines": ("pipe_stop", "pipe_message", "failure_stage"),
+    "stopping_pipelines": (
+        "pipe_stop", "pipe_message", "failure_stage", "pipe_awaited", "pipe_unique",
+    ),
     "tolerant_pipelines": ("pipe_continue", "gate_partitions", "gate_drained"),
-    "durable_functions": ("flow_undo", "flow_fallback", "flow_fan_out"),
+    "durable_functions": ("flow_undo", "flow_fallback", "flow_catch_all", "flow_fan_out"),
 }  # fmt: skip
 """The programs of each test file. CI runs files in parallel, so they take about equally long."""
 _TOLERANCES = {

@@ -10,7 +10,17 @@ from datetime import date, timedelta
 
 from attrs import frozen
 
-from coord.workers import Context, Drained, Flow, Limit, Order, PipelineBuilder, Unique, all_done
+from coord.workers import (
+    Context,
+    Drained,
+    Flow,
+    Limit,
+    Order,
+    PipelineBuilder,
+    RunDone,
+    Unique,
+    all_done,
+)
 from tests.scorecard.situations import DAY, EPOCH, HOUR, ServiceError
 from tests.scorecard.world import World
 
@@ -279,14 +289,14 @@ def pipe_message(world):
     return _intend_latest(world, "newsletter")
 
 
-def _declare_gated_report(world: World, gate) -> None:
+def _declare_gated_report(world: World, gate, covers: str = "previous day") -> None:
     @world.app.job
     def report(ctx: Context) -> None:
         world.record(f"report {world.tick(ctx.run.due)}")
 
     builder = PipelineBuilder("nightly")
     builder.stage(report, gate=gate)()
-    world.app.periodic(EVERY_NIGHT, builder.build(), covers="previous day")
+    world.app.periodic(EVERY_NIGHT, builder.build(), covers=covers)
 
 
 @program(DAY, "scheduled", "fed", "covers", "corrections")
@@ -347,6 +357,44 @@ def failure_stage(world):
     return on_tick
 
 
+@program(DAY, "scheduled", "covers")
+def pipe_awaited(world):
+    @world.app.job
+    def load(ctx: Context) -> None:
+        world.call(f"{world.tick(ctx.run.due)}.0")
+
+    builder = PipelineBuilder("load")
+    builder.stage(load)()
+    world.app.periodic(EVERY_NIGHT, builder.build())
+    _declare_gated_report(world, RunDone("load", if_failed="fail"), covers="")
+
+    def on_tick(tick: int) -> None:
+        items = world.new_items(tick, is_scheduled=True)
+        world.intend(f"report {tick}", tick, needs=items, is_scheduled=True)
+
+    return on_tick
+
+
+@program(DAY, "scheduled", "fed")
+def pipe_unique(world):
+    """A delayed call holds the unique key of a stage."""
+
+    @world.app.job(unique=Unique(key="catalogue", policy="keep"))
+    def sync(is_nightly: bool) -> None:
+        if is_nightly:
+            world.call(f"{world.tick()}.0")
+
+    builder = PipelineBuilder("nightly")
+    builder.stage(sync)(True)
+    world.app.periodic(EVERY_NIGHT, builder.build())
+
+    def on_tick(tick: int) -> None:
+        sync.options(delay="30m").enqueue(False)
+        _intend_latest(world, "catalogue")(tick)
+
+    return on_tick
+
+
 # --- durable functions ---
 
 
@@ -380,6 +428,23 @@ def flow_fallback(world):
         (item,) = world.new_items(tick)
         notify.enqueue(item)
         world.intend(f"letter {item}", tick, reacts_to=item, reaction="fallback")
+
+    return on_tick
+
+
+@program(HOUR, "steps", "tolerant")
+def flow_catch_all(world):
+    @world.app.job
+    def ship(flow: Flow, item: str) -> None:
+        try:
+            flow.step(world.call, item)
+        except Exception:  # noqa: BLE001
+            flow.step(world.record, f"cancel {item}")
+
+    def on_tick(tick: int) -> None:
+        (item,) = world.new_items(tick)
+        ship.enqueue(item)
+        world.intend(f"cancel {item}", tick, reacts_to=item, reaction="fallback")
 
     return on_tick
 

@@ -40,6 +40,7 @@ class Situation:
         duration: how long an outage, a pause or the absence of workers lasts.
         bad_interval: the time between ticks with a bad input; 0 if only tick 0 has one.
         fails_after_effect: whether a failing call has had its effect.
+        is_partial: whether an outage affects only the first input of each tick.
         trait: only programs with this trait meet the situation; "" for all.
     """
 
@@ -48,6 +49,7 @@ class Situation:
     duration: int = 0
     bad_interval: int = 0
     fails_after_effect: bool = False
+    is_partial: bool = False
     trait: str = ""
 
     @property
@@ -91,7 +93,9 @@ SITUATIONS = {
     "20m": Situation(Trouble.OUTAGE, duration=20 * MINUTE),
     "4h": Situation(Trouble.OUTAGE, duration=4 * HOUR),
     "2d": Situation(Trouble.OUTAGE, duration=2 * DAY),
-    # The application wraps such an outage in its own class.
+    # Only one of two providers does so.
+    "20m-p": Situation(Trouble.OUTAGE, duration=20 * MINUTE, is_partial=True, trait="tolerant"),
+    # The application wraps an outage in its own class.
     "1m-w": Situation(Trouble.OUTAGE, _make_own_error, MINUTE),
     "20m-w": Situation(Trouble.OUTAGE, _make_own_error, 20 * MINUTE),
     "4h-w": Situation(Trouble.OUTAGE, _make_own_error, 4 * HOUR),

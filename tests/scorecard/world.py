@@ -95,6 +95,8 @@ class World:
         is_down = (
             situation.trouble is Trouble.OUTAGE and TROUBLE_BEGINS <= self.now < situation.ends
         )
+        if situation.is_partial:
+            is_down &= any(item.endswith(".0") for item in items)
         will_raise = is_down or any(self.is_bad(item) for item in items)
         if situation.fails_after_effect or not will_raise:
             self.effects += (Effect(item, self.now, will_raise) for item in items)
