@@ -30,7 +30,7 @@ from coord.workers.jobs.lifecycle.durable import STARTS_AGAIN
 from coord.workers.jobs.lifecycle.error_kinds import is_retrying, kind_of, last_failure
 from coord.workers.jobs.lifecycle.unanswered import needs_person
 from coord.workers.jobs.operations.cancellation import WAITING
-from coord.workers.jobs.operations.purge import delete_purged_record, end_each, find_readable
+from coord.workers.jobs.operations.purge import delete_purged_records, end_each, find_readable
 from coord.workers.jobs.operations.rehearsal import rehearse
 from coord.workers.jobs.queries.descendants import (
     count_if_permitted,
@@ -112,7 +112,7 @@ class JobAction:
             case "delete":
                 await jobs.delete(job_id, only_dead=self.only_dead, warn=warn)
                 if not self.only_dead:
-                    await delete_purged_record(jobs.job_space, job_id)
+                    await delete_purged_records(jobs.job_space, [job_id])
             case "retry":
                 await replay_unseen(jobs, job_id, by=self.by, force=self.force)
             case "wake":
@@ -142,17 +142,19 @@ class JobAction:
                 return error
             return None
 
-        cancelled_ids = set[JobId]()
+        changed_ids = set[JobId]()
         if self.verb == "cancel":
             results = jobs._cancel_together(ids, self._cause, now=self.skips_undos, by=self.by)
-            cancelled_ids = {job_id async for job_id, _ in results}
-            ids = [job_id for job_id in ids if job_id not in cancelled_ids]
+            changed_ids = {job_id async for job_id, _ in results}
+        elif self.verb == "delete" and not self.only_dead:
+            changed_ids = set(await jobs._delete_together(ids))
+        ids = [job_id for job_id in ids if job_id not in changed_ids]
         if self.verb in ("cancel", "delete"):
             errors = await end_each(jobs.job_space, ids, try_one)
         else:
             errors = await with_each(ids, try_one)
         access_errors = [error for error in errors if error and error.code in _ACCESS_ERRORS]
-        if access_errors and all(errors) and not cancelled_ids:
+        if access_errors and all(errors) and not changed_ids:
             raise access_errors[0]
         return {job_id: str(error) for job_id, error in zip(ids, errors, strict=True) if error}
 

@@ -33,6 +33,7 @@ from coord.workers.jobs.operations import (
     signals,
     wakeup,
 )
+from coord.workers.jobs.operations.bulk_cancel import delete_waiting
 from coord.workers.jobs.operations.ids import is_row_id, parse_job_id, resolved
 from coord.workers.jobs.operations.joint_cancellation import cancel_together
 from coord.workers.jobs.operations.tag_cancellation import iter_tagged_pages
@@ -294,6 +295,17 @@ class JobStore:
     @recorded("job", "cancel")
     async def _record_cancellation(self, job_id: JobId, reason: str, by: str) -> None:
         """Add the same record to the activity log as `cancel` does."""
+
+    async def _delete_together(self, job_ids: Iterable[JobId]) -> list[JobId]:
+        """Do `delete_waiting`, and record each deletion like `delete`."""
+        deleted_ids = await delete_waiting(self.job_space, job_ids)
+        for job_id in deleted_ids:
+            await self._record_deletion(job_id)
+        return deleted_ids
+
+    @recorded("job", "delete")
+    async def _record_deletion(self, job_id: JobId) -> None:
+        """Add the same record to the activity log as `delete` does."""
 
     @recorded("tag", "cancel", is_rare=True)
     async def cancel_tagged(

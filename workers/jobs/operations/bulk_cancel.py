@@ -12,7 +12,7 @@ from itertools import batched, chain, compress, groupby
 from operator import attrgetter
 
 from coord.client import ops
-from coord.errors import Misuse, Refused
+from coord.errors import ErrorCode, Misuse, Refused, Unavailable
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnReply
 from coord.recipes.parts.paging import Pages, read_keys
@@ -26,7 +26,7 @@ from coord.workers.jobs.lifecycle.bulk_transitions import WaitingJob
 from coord.workers.jobs.lifecycle.error_kinds import RetryKinds
 from coord.workers.jobs.lifecycle.events import EventType
 from coord.workers.jobs.operations.cancellation import WAITING, build_outcome, cancelled
-from coord.workers.jobs.operations.purge import CHUNK_JOBS
+from coord.workers.jobs.operations.purge import CHUNK_JOBS, REASON, delete_purged_records
 from coord.workers.jobs.queries.listing import place_of
 from coord.workers.jobs.queries.lookup import range_replies, status_from_key
 from coord.workers.jobs.queries.status import JobStatus
@@ -56,6 +56,19 @@ async def cancel_waiting(
                 cancel = partial(_cancel, job_space, reason, retry_kinds, needs_events=needs_events)
                 for job_id in chain.from_iterable(await with_each(list(_split(jobs)), cancel)):
                     yield job_id
+
+
+async def delete_waiting(job_space: JobSpace, job_ids: Iterable[JobId]) -> list[JobId]:
+    """Delete those of some jobs that can be cancelled together, with their records; return them."""
+    deleted_ids: list[JobId] = []
+    try:
+        async for job_id in cancel_waiting(job_space, job_ids, REASON):
+            deleted_ids.append(job_id)
+    except Unavailable as error:
+        if error.code is not ErrorCode.NO_SPACE:  # `purge.delete` also works in a full store
+            raise
+    await delete_purged_records(job_space, deleted_ids)
+    return deleted_ids
 
 
 async def _read_independent(job_space: JobSpace, job_ids: Sequence[JobId]) -> list[JobStatus]:

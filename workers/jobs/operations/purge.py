@@ -34,7 +34,7 @@ from coord.workers.jobs.lifecycle.transitions import PendingTxn, purge_dead, ret
 from coord.workers.jobs.log_pages import delete_logs
 from coord.workers.jobs.operations.cancellation import WAITING, cancelled
 from coord.workers.jobs.queries.listing import every_job, found_at, place_of
-from coord.workers.jobs.queries.lookup import find, find_all, find_moved, find_surely, leads_to_job
+from coord.workers.jobs.queries.lookup import find_all, find_moved, find_surely, leads_to_job
 from coord.workers.jobs.queries.status import JobStatus, attempts_of
 from coord.workers.jobs.queries.undos import find_jobs_being_undone, skipped_by_removal
 from coord.workers.jobs.role_fallback import if_permitted, send
@@ -262,15 +262,17 @@ async def delete(
         raise Refused("the job has changed in the meantime; try again")
 
 
-async def delete_purged_record(job_space: JobSpace, job_id: JobId) -> None:
-    """Delete the cancelled record that `delete` has left of a waiting job, if there is one."""
-    status = await find(job_space, job_id)
-    if (
-        status
-        and status.ending
-        and (status.state, status.ending.cause) == (State.CANCELLED, REASON)
-    ):
-        await drop(job_space, [status])
+async def delete_purged_records(job_space: JobSpace, job_ids: Iterable[JobId]) -> None:
+    """Delete the cancelled records that `delete` has left of waiting jobs, if there are any."""
+    for _, group in groupby(sorted(job_ids), lambda job_id: job_id.queue):
+        while batch := list(islice(group, CHUNK_JOBS)):
+            if records := [
+                status
+                for status in filter(None, await find_all(job_space, batch))
+                if status.ending
+                and (status.state, status.ending.cause) == (State.CANCELLED, REASON)
+            ]:
+                await drop(job_space, records)
 
 
 async def drop(job_space: JobSpace, chunk: Sequence[JobStatus], warn: Warn = None) -> int:

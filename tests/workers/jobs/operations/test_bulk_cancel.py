@@ -4,6 +4,7 @@ from unittest import mock
 
 import pytest
 
+from coord.errors import ErrorCode, Unavailable
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.actions.jobs import JobAction
 from coord.workers.jobs.calls.new_job import NewJob
@@ -85,6 +86,22 @@ async def test_bulk_cancellation_equals_single_ones(is_subscribed, step):
     assert await read_contents(bulk_store) == await read_contents(single_store)
 
 
+@pytest.mark.parametrize("is_full", [False, True])
+@in_loop
+async def test_bulk_deletion_equals_single_ones(is_full, monkeypatch):
+    kinds = INDEPENDENT + OTHERS
+    (bulk_store, ids), (single_store, _) = await make_store(kinds, 2), await make_store(kinds, 2)
+    if is_full:
+        refusal = Unavailable("the store is full", ErrorCode.NO_SPACE)
+        monkeypatch.setattr(bulk_cancel, "_cancel_as_rows", mock.AsyncMock(side_effect=refusal))
+    action = JobAction("delete")
+    assert await action.apply_to_all(bulk_store, ids) == {}
+    for job_id in ids:
+        await action.apply(single_store, job_id)
+    assert [await bulk_store.find(job_id) for job_id in ids] == [None] * len(ids)
+    assert await read_contents(bulk_store) == await read_contents(single_store)
+
+
 @pytest.mark.parametrize("kind_count", [1, 6, 7, 30])
 @in_loop
 async def test_retrying_jobs_leave_the_error_index_without_single_steps(kind_count):
@@ -137,6 +154,17 @@ async def test_a_job_that_starts_meanwhile_is_asked_to_stop(options, monkeypatch
     started, *others = [await store.find(job_id) for job_id in ids]
     assert (started.state, started.cancel_reason) == (State.RUNNING, "by ann")
     assert {status.state for status in others} == {State.CANCELLED}
+
+
+@in_loop
+async def test_many_deletions_take_few_transactions_and_one_activity_record():
+    store, ids = await make_store([{}], 512)
+    with mock.patch.object(store.client, "txn", wraps=store.client.txn) as txn:
+        async with store.activity.acting("console"):
+            assert await JobAction("delete", "ann").apply_to_all(store, ids) == {}
+    assert txn.call_count < 35
+    ((_, record),) = [entry async for entry in store.activity.newest()]
+    assert (record.action, record.count) == ("delete", 512)
 
 
 @in_loop
