@@ -5,11 +5,11 @@ arguments of the command line, so that click converts and checks all of them in 
 """
 
 import copy
-import difflib
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
+lazy import difflib
 
 import attrs
 import click

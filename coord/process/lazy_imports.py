@@ -9,6 +9,9 @@ import sys
 from types import LazyImportType
 from typing import Any
 
+# Reading a module's variables again would copy the memory that a process shares with its forks.
+_visited_modules: dict[tuple[str, ...], set[str]] = {}
+
 
 def lazy_target(value: object) -> str:
     """Return the absolute dotted name that a placeholder will import; "" for any other value."""
@@ -41,14 +44,14 @@ def import_lazy_targets(packages: tuple[str, ...]) -> None:
     This repeats for the modules that it loads. It skips the names that an `__init__.py` offers.
     """
     prefixes = tuple(f"{package}." for package in packages)
-    visited: set[str] = set()
-    while names := {name for name in sys.modules.copy() if name.startswith("coord.")} - visited:
-        visited |= names
+    visited = _visited_modules.setdefault(packages, set())
+    while names := {name for name in list(sys.modules) if name.startswith("coord.")} - visited:
         for name in sorted(names):
             namespace = vars(sys.modules[name])
             for value in () if "__path__" in namespace else list(namespace.values()):
-                if f"{(target := lazy_target(value))}.".startswith(prefixes):
-                    _import_module_of(target)
+                if type(value) is LazyImportType and f"{lazy_target(value)}.".startswith(prefixes):
+                    _import_module_of(lazy_target(value))
+            visited.add(name)
 
 
 def _import_module_of(target: str) -> None:

@@ -9,7 +9,7 @@ from coord.process.lazy_imports import import_lazy_targets
 _FOR_PLAIN_JOBS = (
     "coord.aio",
     "coord.client",
-    "coord.process",
+    "coord.process.atomic_files",
     "coord.protocol",
     "coord.recipes.parts",
     "coord.recipes.progress",

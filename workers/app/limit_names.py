@@ -10,8 +10,8 @@ The test kit and `options(limits=...)` issue a Python warning for a name that is
 declared name.
 """
 
-import difflib
 from collections.abc import Collection
+lazy import difflib
 
 SIMILARITY_MIN = 0.8
 

@@ -10,8 +10,8 @@ A warning appears when the gate is set, in `coord gate show` and in `coord docto
 - The condition waits for a deleted pipeline, or for a job that must run first but is dead.
 """
 
-import difflib
 from collections.abc import Collection
+lazy import difflib
 
 from coord.client import ops
 from coord.recipes.parts.interfaces import KeyStore

@@ -3,7 +3,7 @@
 import re
 from functools import lru_cache
 
-from cronsim import CronSim, CronSimError
+lazy from cronsim import CronSim, CronSimError
 
 from coord.errors import ErrorCode, error_from
 from coord.workers.timetable.zones import wall_at

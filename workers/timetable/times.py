@@ -23,8 +23,8 @@ from itertools import islice
 from typing import Protocol
 from zoneinfo import ZoneInfo
 
-from cronsim import CronSim
 from msgspec.structs import replace
+lazy from cronsim import CronSim
 
 from coord.errors import ErrorCode, error_from
 from coord.workers.timetable.calendar import Calendar, Gap

@@ -5,8 +5,8 @@ Local times are naive datetimes, and moments are Unix seconds.
 
 from datetime import datetime, timedelta
 from functools import lru_cache
-from importlib.resources import files
 from zoneinfo import ZoneInfo
+lazy from importlib.resources import files
 
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.fields.zones import newest_zone

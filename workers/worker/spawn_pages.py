@@ -1,7 +1,7 @@
 """Keeps the pages of a fan-out from when the child sends them until the parent has ended."""
 
-import tempfile
 import weakref
+lazy import tempfile
 
 MEMORY_BYTES_MAX = 16 * 1024 * 1024  # more is moved to a temporary file that has no name
 

@@ -108,6 +108,7 @@ def test_a_worker_of_plain_jobs_imports_few_modules(site):
     imported = set(re.findall(r"\| +(coord\.[\w.]+)$", site.log(), re.MULTILINE))
     assert "coord.workers.steward.due" in imported
     assert [name for name in imported if name.endswith(".chore")] == ["coord.workers.steward.chore"]
+    assert not re.findall(r"\| +(?:rich\.console|cronsim)$", site.log(), re.MULTILINE)
     assert len(imported) <= MODULES_MAX
 
 
