@@ -18,7 +18,7 @@ from coord.workers.reconcile.plan import Change
 from coord.workers.reconcile.reconciler import Reconciler, source_name
 from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.edits.kind import ScheduleKind
-from coord.workers.schedules.store import ScheduleStore
+lazy from coord.workers.schedules.store import ScheduleStore
 
 
 class ManifestStore:
