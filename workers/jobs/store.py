@@ -296,7 +296,7 @@ class JobStore:
     async def _record_cancellation(self, job_id: JobId, reason: str, by: str) -> None:
         """Add the same record to the activity log as `cancel` does."""
 
-    async def _delete_together(self, job_ids: Iterable[JobId]) -> list[JobId]:
+    async def _delete_together(self, job_ids: Iterable[JobId]) -> builtins.list[JobId]:
         """Do `delete_waiting`, and record each deletion like `delete`."""
         deleted_ids = await delete_waiting(self.job_space, job_ids)
         for job_id in deleted_ids:
