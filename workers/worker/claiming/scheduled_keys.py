@@ -34,6 +34,7 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import Misuse
+from coord.protocol.requests import TxnOp
 from coord.workers.functions.call import unique_hash, without_defaults
 from coord.workers.functions.published import defaults_from, options_from
 from coord.workers.functions.task_arguments import name_stored
@@ -136,7 +137,9 @@ async def _try_take(context: SessionContext, unique: str, held: HeldJob) -> bool
     client = context.client
     prefix = context.places.unique(unique)
     own_key = prefix + held.id.encode()
-    put = [ops.put(own_key, lease=context.lease.lease)]
+    # A request that remained would delay the next spawn for nobody. Other jobs repeat theirs.
+    end_request = ops.delete(context.places.unique_request(unique))
+    put: list[TxnOp] = [ops.put(own_key, lease=context.lease.lease), end_request]
     if (await client.txn([ops.missing(prefix, prefix=True)], put)).succeeded:
         return True
     entries = (await client.get(prefix, prefix=True)).kvs
@@ -178,7 +181,7 @@ async def _ask_to_borrow(
             kv = holder.kv
             return PendingTxn(
                 (ops.modified(kv.key, "==", kv.mod_revision),),
-                (ops.put(kv.key, encode_job(with_lent_key(holder.job))), ops.delete(request_key)),
+                (ops.put(kv.key, encode_job(with_lent_key(holder.job))),),
             )
         await job_space.leases.retrying(leave_request)
     return None
