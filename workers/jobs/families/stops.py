@@ -10,7 +10,7 @@ Repeating a stop therefore affects only the work that a person has resumed since
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence, Set
+from collections.abc import Awaitable, Iterable, Iterator, Sequence, Set
 from itertools import batched
 
 import msgspec
@@ -59,10 +59,13 @@ async def stop_branches(space: Space, branches: Iterable[Branch], reason: str) -
     by_family = defaultdict[str, set[Ancestors]](set)
     for branch in branches:
         by_family[branch.family].add(branch.ancestors)
-    results = await with_each(
-        [*by_family], lambda family: _stop_in_family(space, family, by_family[family], reason)
-    )
-    return any(results)
+
+    def stop(family: str) -> Awaitable[bool]:
+        return _stop_in_family(space, family, by_family[family], reason)
+
+    if len(by_family) == 1:  # cancelling one job needs no task
+        return await stop(*by_family)
+    return any(await with_each([*by_family], stop))
 
 
 async def _stop_in_family(space: Space, family: str, lineages: Set[Ancestors], reason: str) -> bool:
