@@ -25,4 +25,6 @@ async def test_the_next_builder_ends_the_upload_of_a_killed_one(s3, tmp_path):
     build = Build(LocalCluster().client(), "b/", blobs=BlobStore("s3://bucket/builds", **s3))
     await build.take_part(None, lambda _: tmp_path / "new", into=tmp_path / "copy")
     assert (tmp_path / "copy" / "part").read_bytes() == content
-    assert sorted(each["Key"] for each in system.list_multipart_uploads("bucket")) == others
+    # All of moto's servers in one process share their buckets.
+    uploads = [each["Key"] for each in system.list_multipart_uploads("bucket")]
+    assert sorted(key for key in uploads if key.startswith("builds/")) == others
