@@ -6,19 +6,8 @@ import sys
 from types import ModuleType
 
 
-def import_quickly(name: str) -> ModuleType:
-    """Import a module of coord while the garbage collector is paused."""
-    if name in sys.modules or not gc.isenabled():
-        return importlib.import_module(name)
-    gc.disable()
-    try:
-        return importlib.import_module(name)
-    finally:
-        gc.enable()
-
-
 def import_permanently(name: str) -> ModuleType:
-    """Like `import_quickly`, but later collections also skip all objects that exist by then.
+    """Import a module with the collector paused. Later collections skip all existing objects.
 
     Only for the start of coord's own processes.
     """

@@ -9,7 +9,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 BY_NAME = re.compile(
-    r"""(?:import_module|import_quickly|import_permanently|__import__)\(\s*["'](coord[\w.]*)["']"""
+    r"""(?:import_module|import_permanently|__import__)\(\s*["'](coord[\w.]*)["']"""
 )
 
 
