@@ -1,0 +1,60 @@
+"""The small records and keys of format level 9 keep their bytes, and can be read again."""
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from coord.workers.console.bulk_actions import BulkAction
+from coord.workers.jobs.families.index import FamilyKeys
+from coord.workers.jobs.fields.failing import Failing
+from coord.workers.jobs.fields.headers import DECLARED_KEY, NO_KEY, STAGE_KEY, stage_key_in
+from coord.workers.jobs.keys import Places
+from coord.workers.limits.rule import Limit
+from coord.workers.worker_registry import WorkerEntry
+
+GOLDEN = Path(__file__).parents[1] / "golden" / "small-records-level-9.json"
+RECORDS = {
+    "fair limit": Limit(fair=True),
+    "worker with capacities": WorkerEntry(
+        "w1",
+        "host",
+        7,
+        "0.13.0",
+        ("embed",),
+        4,
+        _queue_capacity={"embed": (2, 32)},
+        _prefetches=True,
+    ),
+    "unavailable service": Failing(1_000, "unavailable"),
+    "bulk action": BulkAction("token", "Retry", 5, 1, "refused", "warned", 1_000, 2_000, "stopped"),
+    "key of a bulk action": Places().bulk_actions("ann").decode(),
+    "key of a run's last end": FamilyKeys(Places()).last_end("night").decode(),
+    "header of a stage": {STAGE_KEY: f"{DECLARED_KEY} load"},
+    "header of a stage without a key": {STAGE_KEY: f"{NO_KEY} load"},
+}
+
+
+def read_golden():
+    return msgspec.json.decode(GOLDEN.read_bytes())
+
+
+@pytest.mark.parametrize("name", RECORDS)
+def test_a_record_is_as_in_the_golden_file(name):
+    record, stored = RECORDS[name], read_golden()[name]
+    assert msgspec.json.decode(msgspec.json.encode(record)) == stored
+    assert msgspec.convert(stored, type(record)) == record
+
+
+def test_the_stored_header_of_a_stage_applies_only_to_its_function():
+    headers = read_golden()["header of a stage"]
+    assert stage_key_in(headers, "load") == DECLARED_KEY
+    assert stage_key_in(headers, "spawned") == ""
+
+
+def test_the_key_of_a_beats_entries_is_as_in_the_golden_file():
+    pytest.importorskip("celery")
+    from coord.celery.beat_applications import BeatKeys
+
+    key = BeatKeys(b"celery/", "shop").declared.decode()
+    assert key == read_golden()["key of a beat's entries"]
