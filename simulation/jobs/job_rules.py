@@ -59,6 +59,8 @@ class Entry:
     replays: int = 0
     is_keyless: bool = False
     """Whether it was woken or cancelled as a pending spawn, and so never got its unique key."""
+    has_outdated_left_entry: bool = False
+    """Whether a newer debounced call replaced it while a worker had taken its `left` entry."""
 
 
 class JobRules:
@@ -228,10 +230,19 @@ class JobRules:
             indexed[job_key.kind].add(job_key.of)
         limits = set(job.limits)
         is_over = state in ENDED or state is Gone.GONE
-        keeps_admission = state is State.PARKED and indexed[Kind.LEFT] and indexed[Kind.ADMITTED]
+        # Only the worker that has taken an entry can delete it. It reads the job again first.
+        is_taken = any(b"/taken/" in key for key in self._job_keys[job_id])
+        entry.has_outdated_left_entry = bool(indexed[Kind.LEFT]) and (
+            entry.has_outdated_left_entry
+            or (is_taken and is_debounced(job) and bool(indexed[Kind.WAITING]))
+        )
+        is_left = indexed[Kind.LEFT] and not (
+            entry.has_outdated_left_entry and indexed[Kind.WAITING]
+        )
+        keeps_admission = state is State.PARKED and is_left and indexed[Kind.ADMITTED]
         is_admitted = state in (State.READY, State.RUNNING) or keeps_admission
         wanted = {
-            Kind.WAITING: limits if state is State.PARKED and not indexed[Kind.LEFT] else set(),
+            Kind.WAITING: limits if state is State.PARKED and not is_left else set(),
             Kind.ADMITTED: limits if is_admitted else set(),
             Kind.DUE_RUN: {str(job.due_unix_ms)} if state is State.LATER else set(),
             Kind.GROUP_OPEN: {job.group} if job.group and not is_over else set(),

@@ -108,6 +108,11 @@ def test_a_job_that_was_taken_and_then_cancelled_meets_its_start_deadline() -> N
     assert run_seed(50260232).failure == ""
 
 
+@pytest.mark.long
+def test_a_debounced_job_can_be_replaced_while_a_worker_has_taken_its_left_entry() -> None:
+    assert run_seed(732033).failure == ""
+
+
 def test_only_features_that_have_acted_are_counted(outcomes) -> None:
     drawn = acted = 0
     for seed, outcome in outcomes.items():
