@@ -365,9 +365,14 @@ def has_per_run_key(job: Job) -> bool:
 
 
 def is_shared_by_runs(job: Job) -> bool:
-    """Tell whether a job's unique key lets it stand for the calls of several runs."""
-    if not job.unique or _per_run_prefix(job.unique) or SCHEDULE_RULE in job.headers:
+    """Tell whether a job's unique key lets it stand for callers outside its own run.
+
+    Outside a run, all callers share a `per_run` key too.
+    """
+    if not job.unique or SCHEDULE_RULE in job.headers:
         return False
+    if has_per_run_key(job):
+        return RUN not in job.headers
     return not (job.is_staged and DEBOUNCE_LIMITS + job.unique in job.limits)
 
 

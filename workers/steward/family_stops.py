@@ -1,9 +1,6 @@
 """The chore that cancels the jobs to which a stop applies; see `jobs.families.stops`.
 
 It also stores the stops of users whose role may cancel a job, but may not write to its family.
-
-Outside scheduled runs, all callers share a unique key with `per_run=True`. A duplicate call of a
-stopped job with such a key therefore waits for the continuation too.
 """
 
 from functools import partial

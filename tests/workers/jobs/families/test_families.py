@@ -168,6 +168,26 @@ def test_enqueued_and_shared_jobs_stay_independent():
         assert sent == Counter([1, 2])
 
 
+@app.job
+async def keyed_mailing(ctx: Context, first: int, is_indirect: bool) -> None:
+    options = {"delay": "1m", "unique": Unique(per_run=True)}
+    if is_indirect:
+        ctx.spawn(mailing.options(**options).call(to, 1) for to in range(first, first + 3))
+    else:
+        ctx.spawn(send.options(**options).call(to) for to in range(first, first + 3))
+
+
+@pytest.mark.parametrize("is_indirect", [False, True])
+def test_cancelling_one_of_two_mailings_with_shared_keys_leaves_the_other_complete(is_indirect):
+    with Kit(app) as kit:
+        cancelled, other = (keyed_mailing.enqueue(first, is_indirect) for first in (0, 1))
+        kit.run()
+        cancelled.cancel()
+        kit.advance(minutes=2)
+        assert str(other.descendants()) == "3 of 3 done"
+        assert sent == Counter(range(4))
+
+
 def test_a_moved_member_is_still_counted_and_stopped():
     with Kit(app) as kit:
         handle = link.enqueue(59, 60)
