@@ -2,9 +2,14 @@
 
 costs.json has the seconds that each slow file takes, and --record-costs updates it.
 Costs never decide whether a test runs.
+
+The option also lists the seconds and the CPU seconds of each test in build/test-costs.tsv.
+A process that a test starts is counted when it has ended, so that of a shared fixture counts for
+the last test that uses it.
 """
 
 import json
+import os
 from collections import defaultdict
 from pathlib import Path
 
@@ -14,6 +19,7 @@ from tests import seeds
 
 ROOT = Path(__file__).parents[1]
 COSTS = ROOT / "tests/costs.json"
+TEST_COSTS = ROOT / "build/test-costs.tsv"
 LISTED_MIN_S = 5
 
 
@@ -51,28 +57,47 @@ class Recorder:
 
     def __init__(self, config):
         option = config.option
-        is_chosen = option.quick or option.passed or option.keyword or option.markexpr
+        is_chosen = option.quick or option.keyword or option.markexpr not in ("", "not campaign")
         if is_chosen or "::" in "".join(config.args):
             raise pytest.UsageError("--record-costs needs whole files")
-        self._measured = defaultdict(float)
+        self._seconds = defaultdict(float)
+        self._cpu_seconds = {}
+        self._cpu_at_start = 0.0
         self._seeds = {}
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_logstart(self):
         seeds.found.clear()
+        self._cpu_at_start = _cpu_time()
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self):
         report = yield
         report.seeds = dict(seeds.found)
+        report.cpu_seconds = _cpu_time() - self._cpu_at_start
         return report
 
     def pytest_runtest_logreport(self, report):
-        self._measured[_file_of(report)] += report.duration
+        self._seconds[report.nodeid] += report.duration
         if report.when == "teardown":
             self._seeds[report.nodeid] = report.seeds
+            self._cpu_seconds[report.nodeid] = report.cpu_seconds
 
     def pytest_sessionfinish(self, session):
-        if not hasattr(session.config, "workerinput"):
-            write_costs(updated(read_costs(), self._measured))
-            seeds.write_seeds(self._seeds)
+        if hasattr(session.config, "workerinput"):
+            return
+        measured = defaultdict(float)
+        for test, seconds in self._seconds.items():
+            measured[test.partition("::")[0]] += seconds
+        write_costs(updated(read_costs(), measured))
+        seeds.write_seeds(self._seeds)
+        TEST_COSTS.parent.mkdir(exist_ok=True)
+        with TEST_COSTS.open("w") as file:
+            file.write("cpu_s\tseconds\ttest\n")
+            for test, cpu in sorted(self._cpu_seconds.items(), key=lambda each: -each[1]):
+                file.write(f"{cpu:.2f}\t{self._seconds[test]:.2f}\t{test}\n")
+
+
+def _cpu_time():
+    """Return the CPU seconds of this process and of its children that have ended."""
+    return sum(os.times()[:4])

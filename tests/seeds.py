@@ -2,7 +2,7 @@
 
 seeds.json has the seed that each search last found, which is tried first. If a change has made
 that seed's run take another course, the search goes on, which costs time but fails no test.
---record-costs writes the file anew.
+--record-costs updates the file.
 """
 
 import json
@@ -21,19 +21,19 @@ def read_seeds():
 
 
 def write_seeds(measured):
-    """Replace the seeds of the files whose tests are in `measured`, and drop deleted files."""
-    files = {_file_of(test) for test in measured}
-    kept = {test: each for test, each in read_seeds().items() if _file_of(test) not in files}
+    """Replace the seeds of the tests in `measured`, and drop those of deleted tests."""
     lines = [
         f" {json.dumps(test)}: {json.dumps(each, sort_keys=True)}"
-        for test, each in sorted((kept | measured).items())
-        if each and (SEEDS.parents[1] / _file_of(test)).is_file()
+        for test, each in sorted((read_seeds() | measured).items())
+        if each and _exists(test)
     ]
     SEEDS.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
-def _file_of(test):
-    return test.partition("::")[0]
+def _exists(test):
+    file, _, name = test.partition("[")[0].partition("::")
+    path = SEEDS.parents[1] / file
+    return path.is_file() and f"def {name}(" in path.read_text()
 
 
 def find_seed(seeds: Sequence[int], shows: Callable[[int], object], name: str = "seed") -> int:
