@@ -3,7 +3,8 @@
     python -m tests.releases.previous_tests [PYTEST OPTIONS] [TEST PATHS]
 
 The tests get only the edits in `changed_tests.toml`. The run fails if a test fails that is not
-listed there, or if a listed test passes.
+listed there, or if a listed test passes. A file that this checkout still has unchanged, together
+with its helpers, runs only if you name it, because CI runs it anyway.
 This file is also the pytest plugin of that run, in which `tests` is the previous release's package.
 """
 
@@ -28,6 +29,7 @@ CHANGED = Path(__file__).with_name("changed_tests.toml")
 REASONS = ("internal name", "message", "upgrade step")
 MARKERS = "not (campaign or foreign or long)"
 RESULTS = "results.json"
+DATA_FOLDER = re.compile(r'["/](docs|examples|golden)["/]')
 
 
 def pytest_terminal_summary(terminalreporter, config):
@@ -75,6 +77,42 @@ def find_problems(results, listed):
     ]
 
 
+def find_unchanged(folder, checkout):
+    """Return the test files of `folder` that check the same as their copies in `checkout`.
+
+    A file counts as changed if it names a changed module, or a folder with data. The modules
+    directly in tests/ are ignored, because they only run tests and have no expectations.
+    """
+    named = {}
+    changed = set()
+    for file in folder.glob("tests/*/**/*.py"):
+        path = file.relative_to(folder)
+        if "golden" not in path.parts:
+            named[path] = _modules_named_in(text := file.read_text())
+            copy = checkout / path
+            if not copy.is_file() or copy.read_text() != text or DATA_FOLDER.search(text):
+                changed.add(path)
+    while True:
+        names = {".".join(path.with_suffix("").parts) for path in changed}
+        # Worker processes import an application by its short name.
+        names |= {path.stem for path in changed if "_" in path.stem.strip("_")}
+        folders = {path.parent for path in changed if path.stem == "conftest"}
+        users = {path for path in named if named[path] & names or folders & set(path.parents)}
+        if users <= changed:
+            return sorted(path for path in named.keys() - changed if path.match("test_*.py"))
+        changed |= users
+
+
+def _modules_named_in(text):
+    """Return all words and dotted names, and the full names of what is imported from a package."""
+    imported = {
+        f"{package}.{name}"
+        for package, names in re.findall(r"from (tests\S*) import (\([^)]*|.*)", text)
+        for name in re.findall(r"\w+", names)
+    }
+    return {*re.findall(r"\w+", text), *re.findall(r"\w[\w.]*", text), *imported}
+
+
 def run(code, folder, arguments):
     """Run the tests in an empty folder, on the packages in `code`; return whether each passed."""
     from tests.releases.shop_site import ROOT
@@ -89,6 +127,7 @@ def run(code, folder, arguments):
     shutil.copy(__file__, folder)
     options = ["-p", Path(__file__).stem, "-m", MARKERS, "-o", f"testpaths={' '.join(TEST_PATHS)}"]
     options += ["--continue-on-collection-errors", "--tb=short", "--show-capture=no"]
+    options += [f"--ignore={path}" for path in find_unchanged(folder, ROOT)]
     finished = subprocess.run([sys.executable, "-m", "pytest", *options, *arguments], cwd=folder)
     if finished.returncode != 1:  # which only means that tests have failed
         finished.check_returncode()
