@@ -10,7 +10,10 @@ DEMO_INPUT = $(if $(FULL)$(findstring --corpus,$(OPTIONS)),,--corpus '$(STDLIB)'
 SEEDS ?= 1000
 # With SEED, a simulation begins with that seed instead of its usual one.
 SEED =
-SEED_RANGE = --seeds $(SEEDS) $(if $(SEED),--first $(SEED))
+# With SEARCH_SECONDS, it continues with further seeds until that time has passed.
+SEARCH_SECONDS =
+SEED_RANGE = --seeds $(SEEDS) $(if $(SEED),--first $(SEED)) $(if $(SEARCH_SECONDS),--seconds $(SEARCH_SECONDS))
+STORIES := repairs gated operated partitioned unattended reviewed payouts trees versioned
 ONE_SEED = $(if $(SEED),--seed $(SEED))
 SECONDS ?= 60
 # Number of test processes. Long tests mostly wait for what they have started; quick ones compute.
@@ -169,10 +172,10 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/refe
 test-all: full-environment ## run all tests, or TESTS, and fail on a skip; installs servers and a browser
 	$(FULL_PYTEST) --timeout 600 --durations 30 --randomly-seed $(ORDER) $(TESTS)
 
-test-campaigns: full-environment ## run the tests that CI leaves to the release check
-	$(FULL_PYTEST) --timeout 2400 --durations 30 -m campaign
+test-campaigns: full-environment ## run the tests that CI leaves out; SEARCH_SECONDS limits each search among them
+	$(FULL_PYTEST) --timeout 2400 --durations 30 -m campaign $(SEARCH_SECONDS:%=--search-seconds %) $(TESTS)
 
-test-previous: full-environment ## run the previous release's tests, or TESTS of them, against this code
+test-previous: full-environment ## run the previous release's tests that have changed since, or TESTS, against this code
 	$(FULL_VENV)/bin/python -m tests.releases.previous_tests $(PARALLEL) --timeout 600 --randomly-seed $(ORDER) $(TESTS)
 
 test-week: full-environment ## run the tests that use the real clock at six critical moments; needs libfaketime
@@ -208,7 +211,6 @@ test-kubernetes: $(VENV)/.stamp ## run Kubernetes' control plane on coord while 
 
 test-chart: $(VENV)/.stamp ## install the chart on a real control plane, and run its drills, or DRILLS; needs root
 	$(INSTALL) --group chart-tests
-	$(PYTEST) tests/house/test_chart*.py tests/house/test_alerts.py
 	root=$$(mktemp -d) && chmod 755 $$root && OFFLINE=1 ROOT=$$root .ci/image && \
 	    $(if $(DRILLS),,$(BIN)/python -m benchmarks.kubernetes.application $$root $(PREVIOUS:%=--previous %) &&) \
 	    $(BIN)/python -m benchmarks.kubernetes.chart $$root $(PREVIOUS:%=--previous %) $(DRILLS); code=$$?; rm -rf $$root; exit $$code
@@ -242,13 +244,20 @@ sim-jobs: $(VENV)/.stamp ## simulate SEEDS (500) clusters with faults, workers a
 
 sim-combinations: SEEDS = 3000
 sim-combinations: $(VENV)/.stamp ## simulate SEEDS (3000) combinations of job features with faults
-	status=0; for mode in '' --repairs --gated --operated --partitioned --unattended --reviewed --payouts --trees --versioned; do \
-	    $(BIN)/python -m simulation.jobs.combinations $$mode $(SEED_RANGE) || status=1; \
+	$(BIN)/python -m simulation.jobs.combinations $(SEED_RANGE)
+
+sim-stories: $(VENV)/.stamp ## simulate SEEDS (1000) runs of each application that operators repair over many nights
+	status=0; for story in $(STORIES); do \
+	    $(BIN)/python -m simulation.jobs.combinations --$$story $(SEED_RANGE) || status=1; \
 	done; exit $$status
 
 sim-edits: SEEDS = 2000
 sim-edits: $(VENV)/.stamp ## edit SEEDS (2000) random durable functions between their replays
 	$(BIN)/python -m simulation.edits $(SEED_RANGE)
+
+search: ## search for rare bugs for several hours: all campaigns in full, and all simulators with new seeds
+	$(MAKE) --keep-going test-campaigns sim sim-recipes sim-jobs sim-combinations sim-stories sim-edits \
+	    SEED=$(or $(SEED),$$(date +%s))
 
 chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60), and check the history
 	$(BIN)/python -m simulation.chaos.cluster --seconds $(SECONDS) $(OPTIONS)

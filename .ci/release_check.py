@@ -5,7 +5,10 @@ interrupted check. Named parts always run in full.
 
 The installations and CI must pass on the final commit. Every other result counts until the next
 feature, which is a commit that changes the package and has no `Fixes:` trailer. After a fix, a
-simulation repeats the seeds that failed, and adds a tenth as many new seeds as a full run has.
+simulation repeats the seeds that failed, and searches with new seeds for a tenth of its time.
+
+Each part has a time budget for two cores, and the table shows where it was exceeded. The simulators
+run at the lowest priority, concurrently with the drills, which mostly wait.
 
 The exit code is 0 only if every part has passed for this commit. It is 1 if a part has failed, 2
 if the check was refused, and 3 if a part was skipped, interrupted or has not run.
@@ -22,8 +25,10 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
@@ -31,14 +36,18 @@ ROOT = Path(__file__).resolve().parent.parent
 PASSED, FAILED, SKIPPED = "passed", "FAILED", "SKIPPED"
 INTERRUPTED, NOT_RUN = "INTERRUPTED", "NOT RUN"
 ROOT_USER = "root"
+BUDGET_MINUTES = 90
 CLEAN_UP_S = 30
+POLL_S = 0.2
 SEED_END = 10**9
 PACKAGE = ("coord", "recipes", "simulation", "transport", "workers")
 CORE = ("coord/raft", "coord/wal", "coord/store", "coord/node")
+# Linux may divide the processors among sessions first, and each part has a session of its own.
+LOWEST_PRIORITY = "{ echo 19 >/proc/self/autogroup; } 2>/dev/null; renice -n 19 -p $$ >/dev/null; "
 # They would make a part check less, or ignore its failures.
 NARROWING = (
     "MAKEFLAGS", "GNUMAKEFLAGS", "PYTEST_ADDOPTS", "SEEDS", "SECONDS", "DRILLS", "TESTS", "OPTIONS",
-    "PASSED", "FAILURES",
+    "PASSED", "FAILURES", "SEARCH_SECONDS",
 )  # fmt: skip
 
 
@@ -48,13 +57,18 @@ class Part:
 
     name: str
     command: str
+    budget_minutes: float = 1
     needs: tuple[str, ...] = ()
     advice: str = ""
     needs_final_commit: bool = False
     checks_core: bool = False
     """Whether a fix of Raft, the log, the store or the node repeats it in full."""
     seeds: int = 0
-    """How many seeds a full run has; the command then gets `SEED=FIRST SEEDS=COUNT`."""
+    """How many seeds a full run has at least; the command then gets `SEED=FIRST SEEDS=COUNT`."""
+    search_seconds: int = 0
+    """How long a simulator continues with further seeds. Such a part runs in the background."""
+    mostly_waits: bool = False
+    """Whether the simulators may run concurrently with it."""
 
 
 @dataclass(frozen=True)
@@ -77,35 +91,39 @@ class Refused(Exception):
     """A result would not be that of one commit."""
 
 
-# The short ones come first.
+# The short ones come first. Those that are not in the background have BUDGET_MINUTES together.
 PARTS = (
-    Part("install-wheel", "make wheel && .ci/install wheel", needs_final_commit=True),
-    Part("install-git", ".ci/install git", needs_final_commit=True),
-    Part("previous", "make test-previous", needs_final_commit=True),
-    Part("sim-costs", "make sim-costs"),
-    Part("chaos", "make chaos", checks_core=True),
-    Part("chaos-jobs", "make chaos-jobs", seeds=1),
-    Part("drill-jobs", "make drill-jobs", seeds=1),
-    Part("drill-costs", "make drill-costs"),
-    Part("macos", "make test-macos types-macos"),
-    Part("sim", "make sim", seeds=1000, checks_core=True),
-    Part("sim-recipes", "make sim-recipes", seeds=120),
-    Part("sim-jobs", "make sim-jobs", seeds=80),
-    Part("sim-combinations", "make sim-combinations", seeds=1000),
-    Part("sim-edits", "make sim-edits", seeds=2000),
-    Part("ci", ".ci/run", needs_final_commit=True),
-    Part("campaigns", "make examples test-campaigns"),
-    Part("week", "make test-week", ("cc",), "see Debian's gcc"),
+    Part("install-wheel", "make wheel && .ci/install wheel", 1, needs_final_commit=True),
+    Part("install-git", ".ci/install git", 1, needs_final_commit=True),
+    Part("sim-costs", "make sim-costs", 1),
+    Part("macos", "make test-macos types-macos", 3),
+    Part("drill-costs", "make drill-costs", 3),
+    Part("previous", "make test-previous", 4, needs_final_commit=True),
+    Part("ci", ".ci/run", 30, needs_final_commit=True),
+    Part("campaigns", "make examples && make test-campaigns SEARCH_SECONDS=30", 15),
+    Part("week", "make test-week", 8, ("cc",), "see Debian's gcc"),
+    Part("chaos", "make chaos", 1.5, checks_core=True, mostly_waits=True),
+    Part("chaos-jobs", "make chaos-jobs", 1.5, seeds=1, mostly_waits=True),
+    Part("drill-jobs", "make drill-jobs", 4, seeds=1, mostly_waits=True),
     Part(
         "test-chart",
-        ".ci/programs && PYTEST_ADDOPTS=--no-skips make test-chart",
+        ".ci/programs && make test-chart",
+        17,
         (
             *(ROOT_USER, "ip", "unshare", "buildah", "mmdebstrap", "kubectl"),
             *("kube-apiserver", "kube-controller-manager", "kube-scheduler"),
         ),
         "see Debian's iproute2, buildah and mmdebstrap, and conda-forge's kubernetes-server and "
         "kubernetes-client",
+        mostly_waits=True,
     ),
+    # With fewer than 1,000 seeds, `sim` and `sim-combinations` could not check their coverage.
+    Part("sim", "make sim", 5, seeds=1000, search_seconds=180, checks_core=True),
+    Part("sim-recipes", "make sim-recipes", 2.5, seeds=10, search_seconds=120),
+    Part("sim-jobs", "make sim-jobs", 4, seeds=10, search_seconds=210),
+    Part("sim-combinations", "make sim-combinations", 6, seeds=1000, search_seconds=180),
+    Part("sim-stories", "make sim-stories", 5.5, seeds=20, search_seconds=30),  # for each of nine
+    Part("sim-edits", "make sim-edits", 1, seeds=200, search_seconds=50),
 )
 
 
@@ -114,6 +132,7 @@ class Check:
 
     def __init__(self, root: Path) -> None:
         self._root = root
+        self._stop = threading.Event()
         self.commit = _clean_commit(root)
         self.folder = root / "build" / "release-check" / self.commit
 
@@ -162,6 +181,24 @@ class Check:
                 raise Refused("another check is running in this checkout") from None
             yield
 
+    def run_all(self, parts: Sequence[Part], *, whole: bool) -> None:
+        """Run the parts that need the machine for themselves, then the drills and simulators."""
+        simulators = [part for part in parts if part.search_seconds]
+        drills = [part for part in parts if part.mostly_waits]
+        for part in parts:
+            if part not in simulators + drills:
+                self.run(part, whole=whole)
+        with ThreadPoolExecutor(1) as background:
+            try:
+                runs = [background.submit(self.run, part, whole=whole) for part in simulators]
+                for part in drills:
+                    self.run(part, whole=whole)
+                for each in runs:
+                    each.result()
+            finally:
+                self._stop.set()
+                background.shutdown(cancel_futures=True)
+
     def run(self, part: Part, *, whole: bool) -> None:
         """Run `part`, and record its result if the tree has stayed as it was."""
         last = self.result(part)
@@ -181,15 +218,19 @@ class Check:
         for seeds in ranges or [None]:
             self._record(part, result)  # in case this process is killed
             command = f"{part.command} {_variables(seeds)}" if seeds else part.command
+            if part.search_seconds and seeds in drawn:
+                command += f" SEARCH_SECONDS={part.search_seconds * count / part.seeds:g}"
+            if part.search_seconds:
+                command = LOWEST_PRIORITY + command
             offset = log.stat().st_size
-            code = _shell(command, self._root, log)
+            code = _shell(command, self._root, log, self._stop)
             if _clean_commit(self._root) != self.commit:
                 raise Refused(f"the commit changed while {part.name} ran")
             has_failed = has_failed or code != 0
             if seeds:
                 result.pending_seeds.remove(seeds)
             if seeds and code:
-                result.pending_seeds.extend(_failed_seeds(log.read_bytes()[offset:]) or [seeds])
+                result.pending_seeds.extend(_seeds_to_repeat(seeds, log.read_bytes()[offset:]))
         if has_failed:
             notes = [_variables(seeds) for seeds in result.pending_seeds]
             notes.append(f"see {log.relative_to(self._root)}")
@@ -197,7 +238,7 @@ class Check:
         else:
             output = log.read_text(errors="replace")
             flaky = re.findall(r"^FLAKY .*", output, re.MULTILINE)
-            notes = [*map(_variables, ranges), _skips_in(output), *flaky]
+            notes = [*map(_variables, ranges), _extent_of(output), _skips_in(output), *flaky]
             result = replace(result, state=PASSED)
         seconds = round(time.monotonic() - started)
         self._record(part, replace(result, seconds=seconds, note="; ".join(filter(None, notes))))
@@ -215,12 +256,23 @@ def _variables(seeds: tuple[int, int]) -> str:
     return f"SEED={first} SEEDS={count}"
 
 
-def _failed_seeds(output: bytes) -> list[tuple[int, int]]:
-    """Return the seeds that a simulator lists as failed; none if anything else went wrong too."""
-    if re.search(rb"^(stopped after|never happened|Traceback)", output, re.MULTILINE):
-        return []
-    seeds = re.findall(rb"^seed (\d+) FAILED", output, re.MULTILINE)
-    return sorted({(int(seed), 1) for seed in seeds})
+def _seeds_to_repeat(seeds: tuple[int, int], output: bytes) -> list[tuple[int, int]]:
+    """Return the seeds that a simulator lists as failed; all, if anything else went wrong too."""
+    failed = {int(seed) for seed in re.findall(rb"^seed (\d+) FAILED", output, re.MULTILINE)}
+    other_problem = re.search(rb"^(stopped after|never happened|Traceback)", output, re.MULTILINE)
+    if failed and not other_problem:
+        return [(seed, 1) for seed in sorted(failed)]
+    # A search with time left continues beyond its range.
+    return [seeds, *((seed, 1) for seed in sorted(failed) if seed >= sum(seeds))]
+
+
+def _extent_of(output: str) -> str:
+    """Say how far the searches came in their time."""
+    if seeds := re.findall(r"^(\d+) seeds in ", output, re.MULTILINE):
+        return f"{sum(map(int, seeds))} seeds ran"
+    if omitted := re.search(r"(\d+) omitted", output):
+        return f"{omitted[1]} cases are left to `make search`"
+    return ""
 
 
 def _git(root: Path, *words: str) -> str:
@@ -241,7 +293,7 @@ def _has(need: str) -> bool:
     return os.geteuid() == 0 if need == ROOT_USER else shutil.which(need) is not None
 
 
-def _shell(command: str, root: Path, log: Path) -> int:
+def _shell(command: str, root: Path, log: Path, stop: threading.Event) -> int:
     """Run `command`; at an interruption, let it stop its servers before it is killed."""
     environment = {name: value for name, value in os.environ.items() if name not in NARROWING}
     with log.open("a") as output:
@@ -250,7 +302,10 @@ def _shell(command: str, root: Path, log: Path) -> int:
             stdin=subprocess.DEVNULL, stdout=output, stderr=output,
         )  # fmt: skip
     try:
-        return process.wait()
+        while not stop.is_set():  # only the main thread receives signals
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                return process.wait(POLL_S)
+        raise KeyboardInterrupt
     except KeyboardInterrupt:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGINT)
@@ -267,16 +322,18 @@ def _skips_in(output: str) -> str:
     return f"tests that this machine cannot run: {counts[-1]}" if counts and counts[-1] else ""
 
 
-def _table(commit: str, results: dict[str, Result]) -> str:
+def _table(commit: str, results: dict[Part, Result]) -> str:
     rows = [f"{'part':<18}{'result':<13}{'time':>8}  {'ran at':<8}  note"]
-    for name, result in results.items():
+    for part, result in results.items():
         took = f"{result.seconds // 60}:{result.seconds % 60:02}"
         notes = [result.note]
         if result.failures and result.state != FAILED:
             notes.append(f"earlier failures: {result.failures}")
+        if result.seconds > part.budget_minutes * 60:
+            notes.append(f"over its budget of {part.budget_minutes:g} minutes")
         shown = took if result.state in (PASSED, FAILED) else ""
         note = "; ".join(filter(None, notes))
-        rows.append(f"{name:<18}{result.state:<13}{shown:>8}  {result.commit[:8]:<8}  {note}")
+        rows.append(f"{part.name:<18}{result.state:<13}{shown:>8}  {result.commit[:8]:<8}  {note}")
     passed = sum(result.state == PASSED for result in results.values())
     verdict = "ready for release" if passed == len(results) else "NOT ready for release"
     rows += ["", f"{passed} of {len(results)} parts have passed for {commit[:8]}: {verdict}"]
@@ -301,12 +358,14 @@ def main(arguments: Sequence[str], parts: Sequence[Part] = PARTS, root: Path = R
         left = [part for part in parts if check.result(part).state != PASSED]
         if not options.table:
             with check.alone(), contextlib.suppress(KeyboardInterrupt):
-                for part in [named[name] for name in options.parts] or left:
-                    check.run(part, whole=bool(options.parts))
+                started = time.monotonic()
+                chosen = [named[name] for name in options.parts]
+                check.run_all(chosen or left, whole=bool(chosen))
+                _say(f"took {(time.monotonic() - started) / 60:.0f} of {BUDGET_MINUTES} minutes")
     except Refused as refusal:
         _say(str(refusal))
         return 2
-    results = {part.name: check.result(part) for part in parts}
+    results = {part: check.result(part) for part in parts}
     sys.stdout.write(_table(check.commit, results) + "\n")
     states = {result.state for result in results.values()}
     return 0 if states == {PASSED} else 1 if FAILED in states else 3

@@ -8,4 +8,5 @@ This package is not in the wheel. Applications test with `coord.testing` and the
     jobs       workers, stewards and their users, on a simulated cluster
     edits      durable functions whose code is edited between replays
     chaos      real processes, which are killed, paused and disconnected
+    seeds      chooses the seeds of a run
 """

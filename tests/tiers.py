@@ -4,10 +4,12 @@
 that have one of SLOW_MARKERS. It does not import any other test file.
 
 CI leaves the tests that are marked `campaign` to the release check, so no guarantee may name one.
+With --search-seconds, each search among them gets a fixed time; see `Searches`.
 With --passed, several runs share their tests: each leaves out what an earlier one has passed.
 """
 
 import re
+from collections import Counter
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -19,9 +21,11 @@ from tests.violations import guaranteed
 
 HERE = Path(__file__).parent
 SAMPLE_EVERY = 10
+SEARCH_CASES_MIN = 11
 SLOW_MARKERS = {"campaign", "foreign", "integration", "long"}
 # A skip for what no installation can give begins its reason so: root, Linux, IPv6.
 CANNOT = "this machine "
+OUT_OF_TIME = "its search has used its time"
 
 _GUARANTEE = re.compile(r"\[`(test_\w+)`\]\(\.\./\.\./(tests/[\w/]+\.py)\)")
 
@@ -119,7 +123,45 @@ class Passed:
                 file.writelines(f"{name}\n" for name in sorted(self._passed - self._others))
 
 
+class Searches:
+    """Ends each search among the campaigns when it has used its time.
+
+    A search is a test function with many cases, or a file that tests a simulator. The order is
+    random, so each run takes other cases. A case that failed in its last run is never omitted.
+    """
+
+    def __init__(self, seconds):
+        self._seconds = seconds
+        self._search_of = {}
+        self._used = Counter()
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_modifyitems(self, config, items):
+        failed = config.cache.get("cache/lastfailed", {})
+        tests = [item.nodeid for item in items if item.get_closest_marker("campaign")]
+        cases = Counter(map(function_of, tests))
+        for test in set(tests) - set(failed):
+            if cases[function_of(test)] >= SEARCH_CASES_MIN:
+                self._search_of[test] = function_of(test)
+            elif test.startswith("tests/simulation/"):
+                self._search_of[test] = function_of(test)[0]
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_setup(self, item):
+        search = self._search_of.get(item.nodeid)
+        if search and self._used[search] >= self._seconds:
+            pytest.skip(OUT_OF_TIME)
+
+    def pytest_runtest_logreport(self, report):
+        self._used[self._search_of.get(report.nodeid)] += report.duration
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_report_teststatus(self, report):
+        return ("omitted", "", "OMITTED") if _skip_reason(report) == OUT_OF_TIME else None
+
+
 def pytest_addoption(parser):
+    parser.addoption("--search-seconds", type=float, help="limit each search among the campaigns")
     parser.addoption(
         "--passed", type=Path, help="leave out the tests in this file, and add those that pass"
     )
@@ -141,6 +183,8 @@ def pytest_configure(config):
         config.pluginmanager.register(Quick())
     if config.option.passed:
         config.pluginmanager.register(Passed(config.option.passed))
+    if config.option.search_seconds:
+        config.pluginmanager.register(Searches(config.option.search_seconds))
     if config.option.failures:
         config.pluginmanager.register(FailureRecorder(config.option.failures))
     if config.option.record_costs:
@@ -170,8 +214,14 @@ def pytest_runtest_makereport(item):
 
 
 def _refusing_skips(report, config):
-    if config.option.no_skips and report.skipped and not hasattr(report, "wasxfail"):
-        reason = report.longrepr[2].removeprefix("Skipped: ")
-        if not reason.startswith(CANNOT):
-            report.outcome, report.longrepr = "failed", f"skipped under --no-skips: {reason}"
+    reason = _skip_reason(report)
+    is_refused = reason is not None and not reason.startswith((CANNOT, OUT_OF_TIME))
+    if config.option.no_skips and is_refused:
+        report.outcome, report.longrepr = "failed", f"skipped under --no-skips: {reason}"
     return report
+
+
+def _skip_reason(report):
+    if report.skipped and not hasattr(report, "wasxfail"):
+        return report.longrepr[2].removeprefix("Skipped: ")
+    return None

@@ -26,6 +26,7 @@ from simulation.cluster.campaign import (
 )
 from simulation.cluster.checkpoint import Checkpoint
 from simulation.cluster.report import MAX_FAILURES, print_campaign, print_run
+from simulation.seeds import SECONDS_HELP, seeds_for
 
 _AUTOGROUP = Path("/proc/self/autogroup")
 
@@ -33,6 +34,7 @@ _AUTOGROUP = Path("/proc/self/autogroup")
 @click.command(context_settings={"show_default": True})
 @click.option("--seed", type=int, help="Run this one seed.")
 @click.option("--seeds", default=100, help="How many seeds to run.")
+@click.option("--seconds", default=0.0, help=SECONDS_HELP)
 @click.option("--first", default=0, help="The first seed.")
 @click.option("--jobs", default=4, type=click.IntRange(1), help="Number of parallel processes.")
 @click.option("--trace", is_flag=True, help="With --seed: print every line of the trace.")
@@ -68,9 +70,12 @@ def main(
     nice: int = 0,
     checkpoint: Path | None = None,
     max_failures: int = MAX_FAILURES,
+    seconds: float = 0,
 ) -> None:
     """Run whole clusters with seeded faults and check all their behaviour."""
     kind = "sick" if sick else kind
+    if seconds and checkpoint:
+        raise click.UsageError("--checkpoint needs a fixed range of seeds, so remove --seconds")
     if nice:
         _lower_priority(nice)
     if seed is not None:
@@ -79,7 +84,7 @@ def main(
     def missing(totals: Counter[str]) -> list[str]:
         return never_happened(totals, sick=kind == "sick") if kind in (MIXED, "sick") else []
 
-    outcomes = _run_many(range(first, first + seeds), jobs, kind, checkpoint)
+    outcomes = _run_many(seeds_for(first, seeds, seconds), jobs, kind, checkpoint)
     replay = "python -m simulation.cluster --seed {seed} --trace"
     replay += "" if kind == MIXED else f" --kind {kind}"
     sys.exit(print_campaign(outcomes, seeds, replay, missing, max_failures))
@@ -104,15 +109,16 @@ def _run_one(seed: int, trace: bool, plan: bool, kind: str) -> int:
     return print_run(run_seed(seed, click.echo if trace else None, kind=kind))
 
 
-def _run_many(seeds: range, jobs: int, kind: str, path: Path | None) -> Iterator[Outcome]:
+def _run_many(seeds: Iterator[int], jobs: int, kind: str, path: Path | None) -> Iterator[Outcome]:
     if path is None:
         return run_campaign(seeds, jobs, kind=kind)
     try:
         checkpoint = Checkpoint(path, kind)
     except (Misuse, OSError) as error:
         raise click.BadParameter(str(error), param_hint="--checkpoint") from error
-    done = [checkpoint.outcomes[seed] for seed in seeds if seed in checkpoint.outcomes]
-    left = [seed for seed in seeds if seed not in checkpoint.outcomes]
+    listed = list(seeds)
+    done = [checkpoint.outcomes[seed] for seed in listed if seed in checkpoint.outcomes]
+    left = [seed for seed in listed if seed not in checkpoint.outcomes]
     return chain(done, checkpoint.record(run_campaign(left, jobs, kind=kind)))
 
 

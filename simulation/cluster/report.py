@@ -37,7 +37,7 @@ def print_campaign(
 
     Args:
         outcomes: results of the runs, in any order; not read further after too many failures.
-        seeds: number of runs.
+        seeds: the least number of runs.
         replay: the command that repeats a run, with "{seed}" for its seed.
         never_happened: returns the required events that did not occur.
         max_failures: the campaign ends after so many; 0: never.
@@ -59,7 +59,7 @@ def print_campaign(
                 break
         if time.monotonic() - last_report_s > _PROGRESS_S:
             last_report_s = time.monotonic()
-            click.echo(f"{done} of {seeds} seeds, {len(failed)} failed")
+            click.echo(f"{done} of {max(done, seeds)} seeds, {len(failed)} failed")
     _print_counts(totals)
     click.echo(f"{done} seeds in {time.monotonic() - started:.0f} s, {len(failed)} failed")
     missing = never_happened(totals) if seeds >= _FULL_SEEDS else []

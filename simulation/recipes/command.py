@@ -9,6 +9,7 @@ from simulation.cluster.campaign import Outcome
 from simulation.cluster.report import print_campaign, print_run
 from simulation.recipes.campaign import Run, never_happened
 from simulation.recipes.workloads import Part
+from simulation.seeds import SECONDS_HELP, seeds_for
 
 
 def simulator(
@@ -17,7 +18,7 @@ def simulator(
     parts: Sequence[Part],
     draw: Callable[[int, tuple[str, ...]], Run],
     run_one: Callable[[int, tuple[str, ...], Callable[[str], None] | None], Outcome],
-    run_many: Callable[[range, int, tuple[str, ...]], Iterable[Outcome]],
+    run_many: Callable[[Iterable[int], int, tuple[str, ...]], Iterable[Outcome]],
 ) -> click.Command:
     """Return the command.
 
@@ -33,6 +34,7 @@ def simulator(
     @click.command(help=about)
     @click.option("--seed", type=int, help="Run this one seed.")
     @click.option("--seeds", default=100, show_default=True, help="How many seeds to run.")
+    @click.option("--seconds", default=0.0, help=SECONDS_HELP)
     @click.option("--first", "--start", default=0, show_default=True, help="The first seed.")
     @click.option("--jobs", default=2, show_default=True, help="Number of parallel processes.")
     @click.option(
@@ -47,6 +49,7 @@ def simulator(
     def main(
         seed: int | None,
         seeds: int,
+        seconds: float,
         first: int,
         jobs: int,
         names: tuple[str, ...],
@@ -59,7 +62,7 @@ def simulator(
             sys.exit(print_run(run_one(seed, names, click.echo if trace else None)))
         only = "".join(f' --part "{name}"' for name in names)
         replay = f"python -m {module} --seed {{seed}}{only} --trace"
-        outcomes = run_many(range(first, first + seeds), jobs, names)
+        outcomes = run_many(seeds_for(first, seeds, seconds), jobs, names)
         sys.exit(print_campaign(outcomes, seeds, replay, never_happened))
 
     return main

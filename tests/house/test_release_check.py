@@ -4,6 +4,7 @@ import re
 import runpy
 import signal
 import subprocess
+from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
@@ -106,12 +107,12 @@ def test_a_commit_hides_no_failure_behind_an_older_pass(checkout):
     ("path", "is_fix", "runs"),
     [
         ("tests/test_a.py", False, {"ci": 1}),
-        ("workers/a.py", True, {"ci": 1, "sim": 100, "sim-jobs": 8}),
-        ("coord/wal/a.py", True, {"ci": 1, "sim": 1000, "sim-jobs": 8, "chaos": 1}),
+        ("workers/a.py", True, {"ci": 1, "sim": 100, "sim-jobs": 1}),
+        ("coord/wal/a.py", True, {"ci": 1, "sim": 1000, "sim-jobs": 1, "chaos": 1}),
         (
             "workers/a.py",
             False,
-            {"ci": 1, "sim": 1000, "sim-jobs": 80, "chaos": 1, "drill-jobs": 1},
+            {"ci": 1, "sim": 1000, "sim-jobs": 10, "chaos": 1, "drill-jobs": 1},
         ),
     ],
 )
@@ -143,6 +144,50 @@ def test_seeds_that_failed_or_did_not_run_are_repeated(checkout, summary, is_fix
     assert repeated == (first if "stopped" in summary else ["SEED=7", "SEEDS=1"])
     assert (code, count) == (0, new_seeds)
     assert seed not in first
+
+
+def test_new_seeds_get_the_time_and_a_failure_beyond_their_range_is_repeated(checkout):
+    failure = "echo seed 2000000000 FAILED; echo Traceback; false"
+    command = f'f() {{ echo "$@" >> build/ran; [ -e workers ] || {{ {failure}; }}; }}; f'
+    parts = [Part("sim", command, seeds=50, search_seconds=60)]
+    code, (first, *extent) = checkout.check(parts)
+    assert (code, extent) == (1, ["SEEDS=50", "SEARCH_SECONDS=60"])
+    checkout.change("workers/a.py", is_fix=True)
+    code, (*repeated, _, count, seconds) = checkout.check(parts)
+    assert repeated == [first, "SEEDS=50", "SEED=2000000000", "SEEDS=1"]
+    assert (code, count, seconds) == (0, "SEEDS=5", "SEARCH_SECONDS=6")
+
+
+def test_simulators_run_during_the_drills_and_after_all_other_parts(checkout):
+    checkout.shell("mkfifo build/meeting")  # opening it waits for the other side
+    parts = [
+        Part("sim", "cat build/meeting >> build/ran; true", seeds=1, search_seconds=1),
+        Part("drill", "echo met > build/meeting", mostly_waits=True),
+        noting("ci"),
+    ]
+    assert checkout.check(parts) == (0, ["ci", "met"])
+
+
+def test_a_refusal_during_the_drills_stops_the_simulators(checkout):
+    checkout.shell("mkfifo build/meeting")
+    endless = "echo > build/meeting; tail -f /dev/null; true"
+    parts = [
+        Part("sim", endless, seeds=1, search_seconds=1),
+        noting("next", seeds=1, search_seconds=1),
+        noting("drill", "cat build/meeting; touch stray", mostly_waits=True),
+    ]
+    assert checkout.check(parts) == (2, ["drill"])
+    checkout.shell("rm stray")
+    checkout.check(parts, "--table")
+    assert checkout.states == ["INTERRUPTED", "NOT RUN", "INTERRUPTED"]
+
+
+def test_the_budgets_add_up():
+    minutes = Counter()
+    for part in SCRIPT["PARTS"]:
+        kind = "simulators" if part.search_seconds else "drills" if part.mostly_waits else "others"
+        minutes[kind] += part.budget_minutes
+    assert minutes["others"] + max(minutes["simulators"], minutes["drills"]) <= 90
 
 
 def test_flaky_tests_are_listed_in_the_table(checkout):

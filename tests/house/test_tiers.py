@@ -78,9 +78,11 @@ def test_every_package_has_quick_tests():
 def test_a_complete_run_begins_with_costly_files_and_can_record_costs(project):
     (project / "tests/test_cheap.py").write_text("def test_cheap(): ...")
     (project / "tests/conftest.py").write_text(SLOW_REPORTS)
-    ran = passed(project, "--record-costs", "-n1")
-    assert (len(ran), ran[0], ran[-1]) == (8, "test_slow", "test_cheap")
+    ran = passed(project, "--record-costs", "-n1", "-m", "not campaign", "--passed=passed")
+    assert (len(ran), ran[0], ran[-1]) == (7, "test_slow", "test_cheap")
     assert json.loads((project / "tests/costs.json").read_text()) == {"tests/test_it.py": 30}
+    listed = (project / "build/test-costs.tsv").read_text()
+    assert "\t30.00\ttests/test_it.py::test_long\n" in listed
 
 
 CAMPAIGN = """
@@ -109,6 +111,27 @@ def test_the_quick_tests_the_rest_of_ci_and_the_campaigns_run_each_test_once(pro
     rest = passed(project, *shared, "-m", "not campaign")
     assert sorted(rest) == ["test_long", "test_needs_an_extra"]
     assert len(passed(project, "tests/test_new.py", "-m", "campaign")) == 10
+
+
+SEARCHES = """
+import pytest
+
+pytestmark = pytest.mark.campaign
+
+@pytest.mark.parametrize("seed", range(11))
+def test_search(seed, request):
+    assert seed != 7 or request.config.option.search_seconds
+@pytest.mark.parametrize("case", range(2))
+def test_story(case): ...
+"""
+
+
+@pytest.mark.integration
+def test_a_search_ends_with_its_time_but_repeats_the_case_that_failed(project):
+    (project / "tests/test_it.py").write_text(SEARCHES)
+    assert run_pytest("tests/test_it.py", root=project).returncode
+    ran = passed(project, "tests/test_it.py", "--search-seconds=1e-9", "--no-skips", "-n1")
+    assert ran == ["test_search[0]", "test_search[7]", "test_story[0]", "test_story[1]"]
 
 
 @pytest.mark.integration

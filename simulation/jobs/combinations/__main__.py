@@ -30,6 +30,7 @@ from simulation.jobs.combinations.reviewed_nights import run_reviewed
 from simulation.jobs.combinations.run import run_seed
 from simulation.jobs.combinations.unattended_nights import run_unattended
 from simulation.jobs.combinations.versioned_nights import run_versioned
+from simulation.seeds import SECONDS_HELP, seeds_for
 
 _REPLAY = "python -m simulation.jobs.combinations --seed {seed} --plan --trace"
 _SEEDS_FOR_ALL_PAIRS = 1_000  # with fewer, rare pairs may not meet
@@ -48,6 +49,7 @@ _STORIES = {
 @click.command()
 @click.option("--seed", type=int, help="Run this one seed.")
 @click.option("--seeds", default=100, show_default=True, help="How many seeds to run.")
+@click.option("--seconds", default=0.0, help=SECONDS_HELP)
 @click.option("--first", default=0, show_default=True, help="The first seed.")
 @click.option("--jobs", default=2, show_default=True, help="Number of parallel processes.")
 @click.option("--trace", is_flag=True, help="With --seed: print every line of the trace.")
@@ -69,6 +71,7 @@ _STORIES = {
 def main(
     seed: int | None,
     seeds: int,
+    seconds: float,
     first: int,
     jobs: int,
     trace: bool,
@@ -78,11 +81,12 @@ def main(
 ) -> None:
     """Run jobs with a combination of features and faults chosen by a seed, and check them."""
     all_stories = _STORIES | {"versioned": partial(run_versioned, previous=previous)}
+    chosen = seeds_for(first, seeds, seconds)
     for name, story in all_stories.items():
         if stories[name] and seed is not None:
             sys.exit(print_run(story(seed, click.echo if trace else None)))
         if stories[name]:
-            story_outcomes = run_seeds(story, range(first, first + seeds), jobs)
+            story_outcomes = run_seeds(story, chosen, jobs)
             replay = f"--{name} --previous {previous}" if previous else f"--{name}"
             sys.exit(
                 print_campaign(
@@ -100,7 +104,7 @@ def main(
     def missing(_: Counter[str]) -> list[str]:
         return list(map(pair_name, uncovered(pairs))) if seeds >= _SEEDS_FOR_ALL_PAIRS else []
 
-    outcomes = _without_pairs(run_seeds(run_seed, range(first, first + seeds), jobs), pairs)
+    outcomes = _without_pairs(run_seeds(run_seed, chosen, jobs), pairs)
     code = print_campaign(outcomes, seeds, _REPLAY, missing)
     click.echo("\n".join(table(pairs)))
     sys.exit(code)

@@ -4,6 +4,7 @@
 """
 
 from collections import Counter
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -78,6 +79,20 @@ def test_the_command_names_failed_seeds_and_how_to_repeat_them(
     assert told.exit_code == 1
     assert "seed 4 FAILED: Violation: made up" in told.output
     assert "replay: python -m simulation.cluster --seed 4 --trace" in told.output
+
+
+@pytest.mark.parametrize(("seeds", "expected"), [(2, [7, 8, 9]), (5, [7, 8, 9, 10, 11])])
+def test_a_time_adds_seeds_but_never_removes_any(monkeypatch, seeds, expected):
+    ran = []
+
+    def run(seed, **_):
+        ran.append(seed)
+        return Outcome(seed, "", {}, "", 0.0)
+
+    monkeypatch.setattr("simulation.cluster.campaign.run_seed", run)
+    monkeypatch.setattr("simulation.seeds.time", SimpleNamespace(monotonic=lambda: len(ran)))
+    told = CliRunner().invoke(main, f"--first 7 --seeds {seeds} --seconds 3 --jobs 1")
+    assert (told.exit_code, ran) == (0, expected)
 
 
 def test_sick_runs_have_their_faults_and_keep_every_promise() -> None:
