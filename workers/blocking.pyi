@@ -781,6 +781,7 @@ class ScheduleStore:
         *,
         failed: bool = ...,
         interrupted: bool = ...,
+        force: bool = ...,
         by: str = ...,
     ) -> StartedId:
         """Start the spawned jobs that a stop has held back, even if the schedule is paused."""

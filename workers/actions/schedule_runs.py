@@ -24,7 +24,6 @@ from coord.workers.formatting.run_text import runs_text
 from coord.workers.jobs.families.index import ResumeKind
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
-from coord.workers.jobs.job import enqueued_revision
 from coord.workers.jobs.run_info import local_time
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.store import PipelineStore
@@ -32,8 +31,11 @@ from coord.workers.schedules.bulk_actions.occurrence_actions import (
     OccurrenceAction,
     OccurrenceResult,
 )
-from coord.workers.schedules.edits.history import last_schedule, read_history
-from coord.workers.schedules.manual_runs.continuations import describe_repeat
+from coord.workers.schedules.manual_runs.continuations import (
+    describe_repeat,
+    find_outdated_version,
+    why_not_correctable,
+)
 from coord.workers.schedules.manual_runs.run_arguments import span
 from coord.workers.schedules.manual_runs.single_run import RepairLine, ResumeLine
 from coord.workers.schedules.message import text_of
@@ -44,7 +46,6 @@ from coord.workers.schedules.scheduler.spawned_jobs import find_correction, find
 from coord.workers.schedules.scheduler.unfinished_runs import runs_up_to
 from coord.workers.schedules.sheets.schedule_labels import is_derived_name, schedule_label
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.timetable.intervals import Fired
 
 QUOTED_MAX = 120  # characters of a message
 RUNS_SHOWN = 10
@@ -136,7 +137,7 @@ async def plan_run(store: ScheduleStore, name: str, **options: Any) -> Plan:
         effects.append("This run has succeeded. Anything that it sent is sent a second time.")
     repeated = [run for run in runs if not due or first <= run.due_unix_ms <= last][-1:]
     if isinstance(purpose, ResumeLine):
-        effects = [effects[1], _ORIGINAL_MESSAGE]
+        effects = [effects[1]]
         remarks += [f"finished jobs do not run again: {run.progress}" for run in repeated]
     else:  # `plan_run` warns about a run that has not succeeded
         remarks += [
@@ -236,25 +237,16 @@ async def plan_continue(store: ScheduleStore, name: str, run_id: str, kind: Resu
         for run in await store.runs(name)
         if run.number > fired.number and run.progress
     ][-RUNS_SHOWN:]
-    original = await _read_original(store, name, fired)
-    if original is not None and not original.starts_the_same(schedule):
+    if original := await find_outdated_version(store.job_space, name, fired):
         effects.append(f"The run {describe_sending(original)}.")
-        try:
-            await find_correction(store.job_space, name, fired)
+        if why := await why_not_correctable(store.job_space, name, fired.job_id):
+            warnings.append(f"The corrected text cannot be sent only to the rest: {why}.")
+        else:
             warnings.append("To send the current text to them instead, use “Send corrected text”.")
-        except Refused as error:
-            warnings.append(f"The corrected text cannot be sent only to the rest: {error}.")
     targets = str(fired.job_id), [run.number for run in await store.runs(name, 1)]
     return evolve(
         plan, effects=effects, warnings=warnings, targets=targets, prepared=str(fired.job_id)
     )
-
-
-async def _read_original(store: ScheduleStore, name: str, fired: Fired) -> Schedule | None:
-    """Return a schedule as it was when it started a run; None if its history no longer shows it."""
-    revision = enqueued_revision(str(fired.job_id).partition(":")[2].encode())
-    versions = await read_history(store.client, store.places, name)
-    return last_schedule([version for version in versions if version.revision <= revision])
 
 
 async def plan_correction(store: ScheduleStore, name: str, run_id: str) -> Plan:

@@ -264,11 +264,16 @@ async def resend(
 
 
 class Continuation(Body, frozen=True):
-    """The ID of a run; by default, the last that has spawned jobs. A flag selects other jobs."""
+    """The ID of a run; by default, the last that has spawned jobs. A flag selects other jobs.
+
+    If the schedule was corrected after the run started, its jobs have the old arguments. They then
+    continue only with `force`, or with a confirmed plan.
+    """
 
     run: str = ""
     failed: bool = False
     interrupted: bool = False
+    force: bool = False
 
 
 async def _plan_continue(request: Request, name: str, body: Continuation) -> Plan:
@@ -288,6 +293,7 @@ async def continue_run(
         plan.prepared if plan else body.run,
         failed=body.failed,
         interrupted=body.interrupted,
+        force=body.force or plan is not None,  # the plan has shown the old text
         by=console.user,
     )
     return StartedRun(name, str(run_id), [])

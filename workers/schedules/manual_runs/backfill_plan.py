@@ -46,6 +46,7 @@ from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.edits.occurrence_status import (
     read_series,
 )
+from coord.workers.schedules.manual_runs.continuations import find_missing_kinds
 from coord.workers.schedules.manual_runs.covered_holes import CoveredHoles
 from coord.workers.schedules.manual_runs.run_arguments import validate_params
 from coord.workers.schedules.occurrences.series import Series
@@ -257,8 +258,14 @@ async def plan_backfill(
         for due, unfinished in live_repairs.items()
         if unfinished.decision is RerunDecision.REPAIR
     )
-    incomplete_runs = await find_incomplete_runs(context, snapshot.schedule, request)
-    return sorted({*times, *repaired, *(run.due_unix_ms for run in incomplete_runs)}), warnings
+    continued = []
+    for run in await find_incomplete_runs(context, snapshot.schedule, request):
+        try:
+            await find_missing_kinds(context.job_space, snapshot.schedule.name, run)
+            continued.append(run.due_unix_ms)
+        except Refused as error:
+            warnings.append(str(error))
+    return sorted({*times, *repaired, *continued}), warnings
 
 
 @frozen

@@ -9,22 +9,32 @@ from collections.abc import Sequence
 from coord.errors import Refused
 from coord.workers.jobs.families.counts import RunProgress
 from coord.workers.jobs.families.index import ResumeKind
+from coord.workers.jobs.job import enqueued_revision
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import due_text
+from coord.workers.schedules.edits.history import last_schedule, read_history
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.scheduler.requested_runs import request_stop
 from coord.workers.schedules.scheduler.runs import RunRecord
 from coord.workers.schedules.scheduler.spawned_jobs import (
+    find_correction,
     find_resumable_run,
     resume_spawned_jobs,
     with_progress,
 )
-from coord.workers.timetable.intervals import StartedId
+from coord.workers.timetable.intervals import Fired, StartedId
+from coord.workers.timetable.times import iso
 
 
-async def continue_run(job_space: JobSpace, name: str, run_id: str, kind: ResumeKind) -> StartedId:
+async def continue_run(
+    job_space: JobSpace, name: str, run_id: str, kind: ResumeKind, *, force: bool = False
+) -> StartedId:
     """Enqueue one kind of a run's jobs again; see `ScheduleStore.continue_run`."""
     fired, _ = await find_resumable_run(job_space, name, run_id, kind)
+    if not force:
+        await _check_not_corrected(job_space, name, fired, kind)
     with if_permitted():
         await resume_spawned_jobs(job_space, name, fired, kind)
         return fired.job_id
@@ -34,17 +44,61 @@ async def continue_run(job_space: JobSpace, name: str, run_id: str, kind: Resume
     return fired.job_id
 
 
+async def find_outdated_version(job_space: JobSpace, name: str, fired: Fired) -> Schedule | None:
+    """Return a schedule as it started a run, if its call or parameters have changed since.
+
+    Returns None too if the schedule's history no longer reaches back to the run.
+    """
+    revision = enqueued_revision(str(fired.job_id).partition(":")[2].encode())
+    versions = await read_history(job_space.client, SchedulePlaces(job_space.places), name)
+    original = last_schedule([version for version in versions if version.revision <= revision])
+    current = last_schedule(versions)
+    return original if original and current and not original.starts_the_same(current) else None
+
+
+async def why_not_correctable(job_space: JobSpace, name: str, run_id: str) -> str:
+    """Return why a corrected text cannot be sent only to the rest of a run; "" if it can."""
+    try:
+        fired, _ = await find_resumable_run(job_space, name, run_id, "stopped")
+        await find_correction(job_space, name, fired)
+    except Refused as error:
+        return str(error)
+    return ""
+
+
+async def _check_not_corrected(
+    job_space: JobSpace, name: str, fired: Fired, kind: ResumeKind
+) -> None:
+    """Raise Refused if a run's jobs would send what somebody has corrected since."""
+    if await find_outdated_version(job_space, name, fired) is None:
+        return
+    command = f"coord schedule continue {name} --run {fired.job_id}"
+    if await why_not_correctable(job_space, name, fired.job_id):
+        again = "" if fired.firing.is_for_now else f" --due {iso(fired.firing.due_unix_ms)} --again"
+        remedy = f"To send the new ones to all recipients, use `coord schedule run {name}{again}`"
+    else:
+        remedy = f"To send the new ones to the rest, use `{command} --corrected`"
+    option = "" if kind == "stopped" else f" --{kind}"
+    raise Refused(
+        f"schedule {name} was corrected after run {fired.job_id} started, and its {kind} jobs "
+        f"have the old arguments; nothing was started. {remedy}. To send the old ones, use "
+        f"`{command}{option} --force` (force=True)"
+    )
+
+
 async def find_missing_kinds(
     job_space: JobSpace, name: str, run: RunRecord
 ) -> Sequence[ResumeKind]:
     """Return the kinds of jobs that a repair of a run enqueues: never the interrupted ones.
 
     Raises:
-        Refused: there are none.
+        Refused: there are none, or they cannot be continued.
     """
     (run,) = await with_progress(job_space, name, [run])
     kinds: list[ResumeKind] = ["stopped", "failed"]
     if kinds := [kind for kind in kinds if run.progress and getattr(run.progress, kind)]:
+        fired, _ = await find_resumable_run(job_space, name, run.id, kinds[0])
+        await _check_not_corrected(job_space, name, fired, kinds[0])
         return kinds
     raise Refused(
         f"the run of {due_text(run.due)} has no stopped or failed jobs: {run.progress}. To repeat "

@@ -308,6 +308,7 @@ class ScheduleRuns(ScheduleReads):
         *,
         failed: bool = False,
         interrupted: bool = False,
+        force: bool = False,
         by: str = "",
     ) -> StartedId:
         """Start the spawned jobs that a stop has held back, even if the schedule is paused.
@@ -321,6 +322,7 @@ class ScheduleRuns(ScheduleReads):
             failed: retry only its failed jobs instead. A stopped run then stays stopped.
             interrupted: likewise, repeat only the jobs that were cancelled while they ran. They
                 may have had their effect already.
+            force: continue even if the schedule's function, arguments or parameters have changed.
             by: who decides it; by default, the user of the cluster.
 
         Returns:
@@ -328,11 +330,12 @@ class ScheduleRuns(ScheduleReads):
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
-            Refused: the run has no such jobs, or its scheduled time was run again since.
+            Refused: the run has no such jobs, its scheduled time was run again, or the schedule was
+                corrected after the run started.
         """
         await self.find(name)
         kind = select_kind(failed=failed, interrupted=interrupted)
-        return await continuations.continue_run(self.job_space, name, run, kind)
+        return await continuations.continue_run(self.job_space, name, run, kind, force=force)
 
     @recorded("schedule", "correct run", is_rare=True)
     async def correct_run(self, name: str, run: str = "", *, by: str = "") -> StartedId:

@@ -98,6 +98,7 @@ async def stop_runs_(store: ScheduleStore, form: Format, name: str) -> None:
     is_flag=True,
     help="Start a run with the current settings instead, only for the recipients that were missed.",
 )
+@click.option("--force", is_flag=True, help="Use the old arguments even if they were corrected.")
 @write_out()
 @with_schedules
 async def continue_(
@@ -108,6 +109,7 @@ async def continue_(
     failed: bool,
     interrupted: bool,
     corrected: bool,
+    force: bool,
 ) -> None:
     """Start the remaining jobs of a stopped run.
 
@@ -121,7 +123,9 @@ async def continue_(
     """
     kind: str = select_kind(failed=failed, interrupted=interrupted)
     if not corrected:
-        run_id = str(await store.continue_run(name, run, failed=failed, interrupted=interrupted))
+        run_id = str(
+            await store.continue_run(name, run, failed=failed, interrupted=interrupted, force=force)
+        )
     elif kind == "stopped":
         run_id = str(await store.correct_run(name, run))
         kind = "corrected"

@@ -250,6 +250,19 @@ def continue_a_stopped_push(browser):
     )
 
 
+@scenario("continue_run")
+def continue_a_push_with_its_old_text(browser):
+    push = Push(browser)
+    browser.call(lambda: add_stopped_run(push.store, "tea"))
+    push.edit()
+    yield Case(
+        path=f"{push.path}/continue-run",
+        shows=("original message", "corrected text cannot be sent"),
+        is_done=lambda: not push.get("/runs")["runs"][0]["progress"]["stopped"],
+        meanwhile=partial(push.post, "continue-run", force=True),
+    )
+
+
 @scenario("change_schedules")
 def skip_the_next_runs_of_pushes(browser):
     pushes = [Push(browser, name) for name in ("tea", "coffee")]

@@ -263,6 +263,57 @@ def test_the_rest_gets_the_corrected_text_also_after_a_second_stop(count):
             schedules.continue_run("promo", old_id)
 
 
+@pytest.mark.parametrize(
+    ("unique", "advice"),
+    [(BY_DEVICE, "--corrected`"), (None, f"run promo --due {DAY}T09:00:00\\S+ --again`")],
+)
+def test_no_repair_sends_a_text_that_was_corrected_unless_it_is_forced(unique, advice):
+    shop = Shop(unique=unique)
+    with Kit(shop.app, start=START) as kit:
+        shop.stop_after_two(kit)
+        schedules = shop.app.schedules
+        schedules.edit("promo", args={"text": "new"})
+        for repair in (
+            lambda: schedules.continue_run("promo"),
+            lambda: schedules.plan_run("promo", due=DAY),
+            lambda: schedules.run("promo", due=DAY),
+        ):
+            with pytest.raises(Refused, match=f"have the old arguments.*{advice}"):
+                repair()
+        for backfill in (schedules.plan_backfill, schedules.start_backfill):
+            warnings = []
+            assert not backfill("promo", DAY, DAY, failed=True, warn=warnings.append)
+            assert ["have the old arguments" in warning for warning in warnings] == [True]
+        kit.advance(minutes=1)
+        assert len(shop.sent) == 2
+        schedules.continue_run("promo", force=True)
+        kit.advance(minutes=1)
+        assert sorted(shop.sent) == [(to, "old") for to in range(6)]
+
+
+def test_a_run_continues_after_an_edit_of_its_time_and_an_undone_correction():
+    shop = Shop()
+    with Kit(shop.app, start=START) as kit:
+        shop.stop_after_two(kit)
+        shop.app.schedules.edit("promo", cron="0 8 * * *", title="Promotion")
+        shop.app.schedules.edit("promo", args={"text": "new"})
+        shop.app.schedules.undo("promo")
+        shop.app.schedules.continue_run("promo")
+        kit.advance(minutes=1)
+        assert sorted(shop.sent) == [(to, "old") for to in range(6)]
+
+
+def test_failed_jobs_with_a_corrected_text_are_not_retried():
+    shop = Shop(unique=BY_DEVICE)
+    shop.broken = {0}
+    with Kit(shop.app, start=START, check_failures=False) as kit:
+        shop.schedule()
+        kit.advance(minutes=1)
+        shop.schedule("new")
+        with pytest.raises(Refused, match=r"to all recipients.*--failed --force"):
+            shop.app.schedules.continue_run("promo", failed=True)
+
+
 @pytest.mark.parametrize("unique", [None, Unique(per_run=True), Unique(key="{to}")])
 def test_a_correction_needs_a_key_for_the_recipient(unique):
     shop = Shop(20, unique=unique)
@@ -280,7 +331,7 @@ def test_a_key_that_has_the_text_fails_the_correction_and_keeps_the_old_run():
         shop.app.schedules.correct_run("promo")
         kit.advance(minutes=1)
         assert (shop.states, len(shop.sent)) == (["stopped", "failed"], 2)
-        shop.app.schedules.continue_run("promo")
+        shop.app.schedules.continue_run("promo", force=True)
         kit.advance(minutes=1)
         assert sorted(shop.sent) == [(to, "old") for to in range(6)]
 
