@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import NamedTuple, NoReturn
 
 from coord.process.forks import has_threads_or_files
+from coord.process.loaded_modules import skip_loaded_modules
 from coord.process.quick_imports import import_permanently
 
 _SIZE_BYTES = 4
@@ -104,6 +105,7 @@ def _fork(package: str) -> None:
         os.dup2(fd, standard_fd)
     for fd in (own_socket.detach(), *read_fds, *spare_fds):
         os.close(fd)
+    skip_loaded_modules()
     _run_on_request(package)
 
 

@@ -28,6 +28,8 @@ def serve_as_template() -> None:
             index, pipes, _, _ = socket.recv_fds(requests, INDEX_DIGITS, 3)
             if not pipes:
                 os._exit(0)
+            # An edit may have added modules. In each fork, this would copy 3 MiB of shared pages.
+            sys.path_importer_cache.clear()
             if _fork_orphan(requests):
                 break
             for fd in pipes:
@@ -36,7 +38,6 @@ def serve_as_template() -> None:
         os.dup2(fd, standard_fd)
         os.close(fd)
     os.environ[PROCESS_INDEX] = str(int(index))
-    sys.path_importer_cache.clear()  # an edit may have added modules
     if not os.read(0, 1):
         os._exit(0)
 

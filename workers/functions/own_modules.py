@@ -20,6 +20,7 @@ from types import ModuleType
 
 from coord.process.installed_files import is_installed_file
 from coord.process.lazy_imports import lazy_target, resolve_global
+from coord.process.loaded_modules import list_module_names
 
 _STANDARD_LIBRARY = sysconfig.get_path("stdlib") + os.sep
 
@@ -52,8 +53,9 @@ class OwnModules:
         """Return the own modules that are imported, by name."""
         return {
             name: module
-            for name, module in sys.modules.copy().items()
-            if type(module) is ModuleType and name in self  # a proxy might load its target
+            for name in list_module_names()
+            # A proxy might load its target.
+            if type(module := sys.modules.get(name)) is ModuleType and name in self
         }
 
     def resolve_lazy_imports(self) -> None:
