@@ -3,9 +3,9 @@
 Knows the format of the file, but not the options of the commands.
 """
 
-import tomllib
 from collections.abc import Mapping
 from typing import Any
+lazy import tomllib
 
 from coord.errors import Misuse
 from coord.process.text_files import read_text_file

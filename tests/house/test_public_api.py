@@ -175,6 +175,14 @@ _NEEDLESS_FOR_DECLARING = (
     "coord.workers.flows.flow coord.workers.pipelines.store coord.workers.schedules.store"
 )
 _COMMAND = "from coord.cli import main; main(['{}', '--help'], standalone_mode=False)"
+_WORKER_AT_FIRST_JOB = (
+    "import coord.workers.child.__main__; from coord.cli import main; "
+    "main(['worker', 'start', '--help'], standalone_mode=False)"
+)
+_JOB_FEATURES = (
+    "coord.workers.flows.waker coord.workers.gates.run_reads coord.workers.limits.store "
+    "coord.workers.outbox.rows coord.workers.schedules.schedule"
+)
 
 
 @pytest.mark.parametrize(
@@ -185,11 +193,12 @@ _COMMAND = "from coord.cli import main; main(['{}', '--help'], standalone_mode=F
             72,
             f"{_NEEDLESS_FOR_DECLARING} asyncio logging coord.client.client coord.protocol.frames",
         ),
-        (f"import coord.workers.child.__main__; {_DECLARING}", 415, _NEEDLESS_FOR_DECLARING),
-        (_COMMAND.format("worker"), 560, "rich pygments"),
-        (_COMMAND.format("serve") + "; import coord.node.serve", 305, "rich pygments"),
+        (f"import coord.workers.child.__main__; {_DECLARING}", 408, _NEEDLESS_FOR_DECLARING),
+        (_COMMAND.format("worker"), 485, "rich pygments"),
+        (_WORKER_AT_FIRST_JOB, 600, f"rich pygments coord.config {_JOB_FEATURES}"),
+        (_COMMAND.format("serve") + "; import coord.node.serve", 298, "rich pygments"),
     ],
-    ids=["producer", "child", "worker", "member"],
+    ids=["producer", "child", "worker commands", "worker", "member"],
 )
 def test_processes_start_without_the_slow_imports_that_they_do_not_need(
     program: str, own_modules_max: int, forbidden: str

@@ -17,9 +17,9 @@ from coord.errors import CoordError
 from coord.process.event_log import EventLog
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.doctor.backlog import PATIENCE_MS
 from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.store import JobStore
+lazy from coord.workers.doctor.backlog import PATIENCE_MS
 
 REPORT_S = 10.0
 

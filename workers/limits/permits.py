@@ -16,8 +16,8 @@ from coord.client import ops
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.keys import Places
-from coord.workers.limits.lanes import LaneKey, Lanes
-from coord.workers.limits.usage import Usage
+lazy from coord.workers.limits.lanes import LaneKey, Lanes
+lazy from coord.workers.limits.usage import Usage
 
 PERMITS_MAX = 64  # every worker watches all of them
 STREAK_MIN = 16  # admissions of a lane before it gets one; for fewer, the writes do not pay

@@ -5,8 +5,8 @@ from coord.errors import CoordError
 from coord.process.event_log import EventLog
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
-from coord.workers.limits.store import LimitStore
 from coord.workers.worker.children.child_pool import ChildPool
+lazy from coord.workers.limits.store import LimitStore
 
 LOOK_S = 2.0
 

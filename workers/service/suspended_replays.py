@@ -10,9 +10,9 @@ from functools import partial
 from coord.client.retrying import until_answered
 from coord.errors import CoordError
 from coord.process.event_log import EventLog
-from coord.workers.flows.suspensions import build_replay_txns, suspended_jobs
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.store import JobStore
+lazy from coord.workers.flows.suspensions import build_replay_txns, suspended_jobs
 
 log = EventLog("workers")
 

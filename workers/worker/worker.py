@@ -24,7 +24,6 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.liveness import liveness_session
 from coord.recipes.parts.timer import SteadyTimer, Timer, WallTimer
 from coord.version import VERSION
-from coord.workers.declarations.seals import require_seals_if_new
 from coord.workers.doctor.relays import expect_relays
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
@@ -33,6 +32,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker.children.child_pool import ChildPool, RunTimes
 from coord.workers.worker.held_job import Draw
+from coord.workers.worker.job_features import import_job_features
 from coord.workers.worker.membership.chores import import_chores
 from coord.workers.worker.membership.clock_check import ClockCheck
 from coord.workers.worker.membership.registration import Registration
@@ -48,6 +48,7 @@ from coord.workers.worker_registry import (
     WorkerEntry,
     read_live_workers,
 )
+lazy from coord.workers.declarations.seals import require_seals_if_new
 
 RANDOM: Draw = random.SystemRandom().random
 
@@ -84,6 +85,7 @@ class Worker:
         """
         if self._imports_chores_first:
             import_chores()
+            import_job_features()
         self._client = client
         self._settings = settings
         steady = SteadyTimer()

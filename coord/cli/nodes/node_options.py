@@ -5,7 +5,8 @@ from typing import Any
 
 import click
 
-from coord.config import AFFINITIES, LOG_FORMATS, LOG_LEVELS
+from coord.config import AFFINITIES
+from coord.process.log_options import LOG_FORMATS, LOG_LEVELS
 from coord.protocol import limits
 
 _NUMBERS: tuple[tuple[str, int, str], ...] = (

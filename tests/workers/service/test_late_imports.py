@@ -12,6 +12,7 @@ import psutil
 import pytest
 
 import coord
+from coord.process.exit_codes import ExitCode
 from coord.testing.local_cluster import started_cluster
 from coord.version import VERSION
 from coord.workers import App, Every
@@ -20,7 +21,7 @@ from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.real_start, pytest.mark.integration]
 
-MODULES_MAX = 650  # of coord, in a worker and its child together
+MODULES_MAX = 620  # of coord, in a worker and its child together
 NEXT_VERSION = f"{VERSION}.post1"
 SHOP = """
 import importlib
@@ -73,9 +74,16 @@ class Site:
         self.app = stack.enter_context(closing(App(self._endpoints)))
 
     def start_worker(self, **variables):
+        worker = self.spawn_worker(**variables)
+        until(lambda: "became steward" in self.log(), self.log)
+        until(lambda: "features imported" in self.log(), self.log)
+        return worker
+
+    def spawn_worker(self, **variables):
+        command = "coord worker start -A shop -c1 --name=old --log-level=debug"
         log = self._stack.enter_context((self.folder / "log").open("w"))
         worker = psutil.Popen(
-            [sys.executable, "-m", "coord", "worker", "start", "-A", "shop", "-c1", "--name=old"],
+            [sys.executable, "-m", *command.split()],
             cwd=self.folder,
             env=os.environ | {"COORD_ENDPOINTS": self._endpoints} | variables,
             stdout=log,
@@ -83,8 +91,14 @@ class Site:
         )
         self._stack.enter_context(worker)
         self._stack.callback(lambda: is_gone(worker.pid) or worker.terminate())
-        until(lambda: "became steward" in self.log(), self.log)
         return worker
+
+    def install_coord(self):
+        """Return a folder with a copy of coord, which a test may upgrade."""
+        installed = self.folder / "installed"
+        unfinished = shutil.ignore_patterns("*.pyc.*")  # other processes may be writing them
+        shutil.copytree(Path(coord.__file__).parent, installed / "coord", ignore=unfinished)
+        return installed
 
     def run(self, function):
         return self.app.enqueue(function.call()).result(timeout=TIMEOUT_S)
@@ -113,9 +127,7 @@ def test_a_worker_of_plain_jobs_imports_few_modules(site):
 
 
 def test_after_an_upgrade_in_place_new_features_run_in_processes_of_the_new_release(site):
-    installed = site.folder / "installed"
-    unfinished = shutil.ignore_patterns("*.pyc.*")  # other processes may be writing them
-    shutil.copytree(Path(coord.__file__).parent, installed / "coord", ignore=unfinished)
+    installed = site.install_coord()
     worker = site.start_worker(PYTHONPATH=str(installed))
     assert site.run(version) == VERSION
 
@@ -130,3 +142,13 @@ def test_after_an_upgrade_in_place_new_features_run_in_processes_of_the_new_rele
     worker.terminate()
     assert worker.wait(TIMEOUT_S) == 0
     until(lambda: all(is_gone(process.pid) for process in descendants))
+
+
+def test_an_upgrade_before_the_features_are_imported_fails_the_start(site):
+    installed = site.install_coord()
+    upgrade = "pathlib.Path('installed/coord/version.py').write_text('VERSION = None')"
+    (site.folder / "shop.py").write_text(SHOP + upgrade)  # the child runs this, before any job
+    worker = site.spawn_worker(PYTHONPATH=str(installed))
+    assert worker.wait(TIMEOUT_S) == ExitCode.NOT_DONE
+    assert "worker old: 1 slot" in site.log()
+    assert "is no longer installed; restart the process" in site.log()

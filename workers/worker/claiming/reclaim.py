@@ -26,10 +26,10 @@ from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, admission_entry, unchanged_since
-from coord.workers.limits.rule import Limit
-from coord.workers.limits.store import read_rules
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.outage_log import warn
+lazy from coord.workers.limits.rule import Limit
+lazy from coord.workers.limits.store import read_rules
 
 JOBS_MAX = 64  # per transaction
 BYTES_MAX = REPLY_BYTES_MIN // 4  # the reply has each job twice

@@ -11,10 +11,10 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_headers, run_of
-from coord.workers.pipelines.added_periods import add_missing_period
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker.session_context import SessionContext
+lazy from coord.workers.pipelines.added_periods import add_missing_period
 
 
 class RunPeriods:

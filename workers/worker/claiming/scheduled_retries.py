@@ -35,13 +35,13 @@ from coord.workers.jobs.lifecycle.retry_time import PATIENCE_MS, is_beyond_plain
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
-from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.pauses.stops import is_paused
-from coord.workers.schedules.schedule import Schedule
 from coord.workers.worker.held_job import Defer, HeldJob
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker.session_context import SessionContext
+lazy from coord.workers.schedules.checks import decode_schedule
+lazy from coord.workers.schedules.pauses.stops import is_paused
+lazy from coord.workers.schedules.schedule import Schedule
 
 RECHECK_MS = 60_000
 TURN_WAIT_MS_MAX = 900_000  # the run that has the turn may be retried early or cancelled

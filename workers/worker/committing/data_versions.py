@@ -6,12 +6,12 @@ import msgspec
 from msgspec.structs import replace
 
 from coord.errors import CoordError
-from coord.workers.gates.run_reads import read_schedule_as
 from coord.workers.jobs.fleet.data_epoch import read_data_epoch
 from coord.workers.jobs.queries.partition_versions import prepare_success_record
 from coord.workers.jobs.run_info import run_of
 from coord.workers.worker.held_job import End, HeldJob
 from coord.workers.worker.session_context import SessionContext
+lazy from coord.workers.gates.run_reads import read_schedule_as
 
 _DIGEST_CHARS = 32
 

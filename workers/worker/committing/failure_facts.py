@@ -25,12 +25,12 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 from coord.workers.pipelines.run import decode_pipeline
-from coord.workers.schedules.schedule import Overlap
 from coord.workers.statistics.counts import LastSuccess
 from coord.workers.statistics.first_failures import decode_first_failures
-from coord.workers.timetable.times import next_due
 from coord.workers.worker.claiming.scheduled_retries import read_replacing_schedule
 from coord.workers.worker.held_job import HeldJob
+lazy from coord.workers.schedules.schedule import Overlap
+lazy from coord.workers.timetable.times import next_due
 
 VERDICTS_LEVEL = 9
 

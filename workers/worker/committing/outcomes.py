@@ -26,7 +26,6 @@ from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.lifecycle import attempts, lone_failures, retry_time, unanswered
 from coord.workers.jobs.operations.debounce import can_be_superseded
 from coord.workers.jobs.states import State
-from coord.workers.limits.pauses import pause_limit
 from coord.workers.worker.claiming.intake import Intake
 from coord.workers.worker.committing.data_versions import VersionRecorder
 from coord.workers.worker.committing.decision_writer import DecisionWriter
@@ -46,6 +45,7 @@ from coord.workers.worker.running.isolation import spared
 from coord.workers.worker.running.runner import Runner
 from coord.workers.worker.session_context import SessionContext
 from coord.workers.worker.shutdown import Urgency
+lazy from coord.workers.limits.pauses import pause_limit
 
 
 class Outcomes:

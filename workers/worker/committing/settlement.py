@@ -47,7 +47,6 @@ from coord.workers.jobs.operations.fan_outs import build_start_ops
 from coord.workers.jobs.operations.spawns import KEYS_BYTES as SPAWN_KEYS_BYTES
 from coord.workers.jobs.operations.spawns import build_spawn_ops
 from coord.workers.jobs.states import State
-from coord.workers.limits.ledger import refund_op
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.result_pages import build_keep_pages_txn, pages_prefix
 from coord.workers.pipelines.spawns import add_to_later_stages
@@ -66,6 +65,7 @@ from coord.workers.worker.held_job import (
 )
 from coord.workers.worker.running.pipeline_stops import stop_by
 from coord.workers.worker.spawn_pages import SpawnPages
+lazy from coord.workers.limits.ledger import refund_op
 
 SETTLEMENT_BYTES_MAX = REQUEST_BYTES_MAX - 128 * 1024  # the rest is for keys and a claim
 TWICE_BYTES_MAX = 512 * 1024  # of an outcome whose copy for its group is in the same transaction

@@ -7,8 +7,6 @@ steward names the prefixes under which its work appears; see `steward.on_demand`
 from collections.abc import Sequence
 
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.workers.flows.retention import RetentionChore
-from coord.workers.flows.waker import WakeChore
 from coord.workers.jobs.families.index import FamilyKeys
 from coord.workers.jobs.fields.names import PIPELINE_GROUPS
 from coord.workers.jobs.keys import Places, unique_of
@@ -20,6 +18,8 @@ from coord.workers.steward.failing_jobs import FailingJobsChore
 from coord.workers.steward.on_demand import OnDemandChore
 lazy from coord.workers.events.chore import EventChore
 lazy from coord.workers.flows.dead_children import retry_children
+lazy from coord.workers.flows.retention import RetentionChore
+lazy from coord.workers.flows.waker import WakeChore
 lazy from coord.workers.gates.chore import GateChore
 lazy from coord.workers.limits.chore import AdmissionChore
 lazy from coord.workers.limits.quotas.chore import QuotaChore

@@ -30,15 +30,15 @@ from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.queries.queues import PAUSE
-from coord.workers.limits.rule import queue_of
-from coord.workers.limits.store import read_limits
-from coord.workers.limits.usage import capacity
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.held_call import HeldCall
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.queue_slots import QueueSlots
 from coord.workers.worker.running.isolation import runs_alone
 from coord.workers.worker.running.pending_batches import PendingBatch, PendingBatches
+lazy from coord.workers.limits.rule import queue_of
+lazy from coord.workers.limits.store import read_limits
+lazy from coord.workers.limits.usage import capacity
 
 FRESH_MS = 250  # a batch older than this checks that its queue is not paused before it starts
 ADMISSION_MS = 250  # how long a batch waits for the jobs that a fair limit is about to admit

@@ -25,10 +25,10 @@ from coord.process.event_log import EventLog
 from coord.recipes.parts.interfaces import KeptLease
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
 from coord.workers.jobs.interfaces import JobClient
-from coord.workers.limits.store import read_rules
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.settings import WorkerSettings
+lazy from coord.workers.limits.store import read_rules
 
 TICK_S = 0.001  # a shorter sleep may not advance the clock
 CHECK_S = 0.1  # interval of checks whether the cluster has answered

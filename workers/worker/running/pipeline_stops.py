@@ -21,16 +21,16 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
-from coord.workers.pipelines.stops import (
+from coord.workers.worker.held_job import Decision, End, HeldJob
+from coord.workers.worker.outage_log import warn
+from coord.workers.worker.running.job_requests import Requests
+lazy from coord.workers.pipelines.stops import (
     Stop,
     failure_cause,
     read_notice,
     read_stops,
     stop_reads,
 )
-from coord.workers.worker.held_job import Decision, End, HeldJob
-from coord.workers.worker.outage_log import warn
-from coord.workers.worker.running.job_requests import Requests
 
 
 class PipelineStops(Requests):

@@ -12,11 +12,10 @@ from coord.cli.access import access_options, endpoints_option, hand_on
 from coord.cli.jobs.parts.app_name import checked_app_name
 from coord.cli.jobs.workers.worker_options import run_worker
 from coord.cli.settings import ConfigurableCommand
-from coord.config import LOG_FORMATS, LOG_LEVELS
 from coord.monitoring.address import http_address_fault
+from coord.process.log_options import LOG_FORMATS, LOG_LEVELS
 from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL
-from coord.workers.outbox.rows import TABLE
 from coord.workers.worker.settings import (
     APP_PATTERN,
     CLEANUP_S,
@@ -335,7 +334,7 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     help="Do not relay the application's outboxes. Use `coord outbox relay` instead.",
 )
 @click.option(
-    "--relay-table", metavar="TABLE", help=f"The outbox table for --relay. Default: {TABLE}."
+    "--relay-table", metavar="TABLE", help="The outbox table for --relay. Default: coord_outbox."
 )
 @click.option("--space", help="Job space: the prefix of all job keys. Default: the application's.")
 @click.option(
