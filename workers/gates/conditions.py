@@ -93,8 +93,9 @@ class Drained(msgspec.Struct, frozen=True, tag="drained", forbid_unknown_fields=
 class NoneDead(msgspec.Struct, frozen=True, tag="none_dead", forbid_unknown_fields=True):
     """A queue has no dead jobs.
 
-    In a run, only the run's own partitions count if the queue has partitions. Otherwise a scheduled
-    run, like a gate that rearms, counts only the jobs that have died since the last opening.
+    If the queue has partitions, a run counts its own, and the jobs without a partition that have
+    died since its interval began. Otherwise a scheduled run, like a gate that rearms, counts only
+    the jobs that have died since the last opening.
     """
 
     queue: str

@@ -1,22 +1,29 @@
-"""Finds the jobs without a partition for which a run's `Drained` waits.
+"""Finds the jobs without a partition for which a run's `Drained` and `NoneDead` wait.
 
 Such a job may be input of any run. The jobs of pipelines do not count, because a stage would
-otherwise wait for its own pipeline. Neither does a job that has stepped aside.
+otherwise wait for its own pipeline. A job that has stepped aside counts only for `NoneDead`.
 
 A job that was enqueued after the run's scheduled time counts only once its delay has passed.
 Otherwise a job that enqueues its own repetition would keep the gate closed permanently.
+
+A dead job counts if it has died since the run's interval began, so an old failure does not close
+the gates of all later runs. A backfill ignores the failures between its own time and its start.
 """
 
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import NamedTuple
 
+from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.paging import Pages, ask
 from coord.workers.gates.condition_reads import counted_prefixes
-from coord.workers.gates.conditions import Drained
-from coord.workers.jobs.job import JobId, decode_job, enqueued_revision
+from coord.workers.gates.conditions import Drained, NoneDead
+from coord.workers.jobs.job import Job, JobId, decode_job, decode_outcome, enqueued_revision
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.aside_jobs import is_aside
+from coord.workers.jobs.queries.aside_jobs import has_unfinished_aside_job
 
 FIRST_PAGE_JOBS = 16
 PAGE_JOBS = 512
@@ -24,69 +31,118 @@ RECHECK_MS_MIN = 1_000
 RECHECK_MS_MAX = 60_000
 
 
+class Search(NamedTuple):
+    """Which jobs a run waits for.
+
+    Attributes:
+        queue: the queue to search.
+        revision: the revision to read. It is the same for both conditions, so that one of them sees
+            a job that dies or is retried meanwhile.
+        accepted_revision: jobs that were enqueued up to this revision do not count.
+        since_unix_ms, due_unix_ms: the run's interval.
+        started_unix_ms: when the run started.
+    """
+
+    queue: str
+    revision: int
+    accepted_revision: int
+    since_unix_ms: int
+    due_unix_ms: int
+    started_unix_ms: int
+
+
 class UnpartitionedJob(NamedTuple):
-    """An unfinished job without a partition."""
+    """A job without a partition that is unfinished or dead."""
 
     id: JobId
     created_unix_ms: int
+    is_dead: bool
 
     def recheck_unix_ms(self, now_unix_ms: int) -> int:
-        """Return when to look again. A watch reports its end only if the queue is then idle."""
+        """Return when to look again. A watch reports a change only if no such job remains."""
         pause_ms = (now_unix_ms - self.created_unix_ms) // 10
         return now_unix_ms + min(max(pause_ms, RECHECK_MS_MIN), RECHECK_MS_MAX)
 
 
+type _Counts = Callable[[KeyValue, Job], Awaitable[bool]]
+
+
 class UnpartitionedJobs:
-    """Searches queues, and remembers the last job that it found in each."""
+    """Searches queues, and remembers the last job that it found for each condition.
+
+    Its methods raise Compacted if a search takes too long.
+    """
 
     def __init__(self, client: KeyStore, places: Places) -> None:
         self._client = client
         self._places = places
-        self._last_keys: dict[str, bytes] = {}
+        self._last_keys: dict[Drained | NoneDead, bytes] = {}
 
-    async def find(
-        self, queue: str, after_revision: int, due_unix_ms: int
+    async def find(self, leaf: Drained | NoneDead, search: Search) -> UnpartitionedJob | None:
+        """Return a job that makes a condition false; None if there is none."""
+        prefixes = counted_prefixes(self._places, Drained(search.queue))
+        if isinstance(leaf, Drained):
+            return await self._find_first(leaf, search, prefixes, partial(self._is_awaited, search))
+        has_aside_job = await has_unfinished_aside_job(
+            self._client, self._places, search.queue, search.revision
+        )
+        prefixes = (self._places.queue(search.queue).dead, *(prefixes if has_aside_job else ()))
+        return await self._find_first(leaf, search, prefixes, partial(self._has_failed, search))
+
+    async def _find_first(
+        self, leaf: Drained | NoneDead, search: Search, prefixes: Iterable[bytes], counts: _Counts
     ) -> UnpartitionedJob | None:
-        """Return an unfinished job that a run waits for; None if there is none.
+        dead_prefix = self._places.queue(search.queue).dead
 
-        Args:
-            queue: the queue to search.
-            after_revision: jobs that were enqueued up to this revision do not count.
-            due_unix_ms: the scheduled time of the run.
+        async def judge(kv: KeyValue) -> UnpartitionedJob | None:
+            job = decode_job(kv.value)
+            item = _item_in(kv)
+            if job is None or job.partition or job.is_staged:
+                return None
+            if enqueued_revision(item) <= search.accepted_revision or not await counts(kv, job):
+                return None
+            self._last_keys[leaf] = kv.key
+            job_id = JobId(search.queue, item.decode())
+            return UnpartitionedJob(job_id, job.created_unix_ms, kv.key.startswith(dead_prefix))
 
-        Raises:
-            Compacted: the search took too long; repeat it.
-        """
-        judge = partial(self._judge, queue, after_revision, due_unix_ms)
         # While the same job waits, a long backlog of other days is not read again.
-        last_key = self._last_keys.pop(queue, self._places.queue(queue).prefix)
-        reply = await self._client.get(last_key)
-        if (kv := only(reply)) and (job := await judge(kv)):
-            return job
-        for prefix in counted_prefixes(self._places, Drained(queue)):
+        last_key = self._last_keys.pop(leaf, None)
+        if last_key and (kv := await self._read(search, last_key)) and (found := await judge(kv)):
+            return found
+        for prefix in prefixes:
             async for page in Pages(
-                self._client, prefix, limit=FIRST_PAGE_JOBS, most=PAGE_JOBS, revision=reply.revision
+                self._client,
+                prefix,
+                limit=FIRST_PAGE_JOBS,
+                most=PAGE_JOBS,
+                revision=search.revision,
             ):
                 for kv in page.kvs:
-                    if job := await judge(kv):
-                        return job
+                    if found := await judge(kv):
+                        return found
         return None
 
-    async def _judge(
-        self, queue: str, after_revision: int, due_unix_ms: int, kv: KeyValue
-    ) -> UnpartitionedJob | None:
-        """Return the job under a key if it counts, and remember that key."""
-        job = decode_job(kv.value)
-        item = kv.key.rpartition(b"/")[2]
-        if job is None or job.partition or job.is_staged:
-            return None
-        if enqueued_revision(item) <= after_revision:
-            return None
-        is_delayed = kv.key.startswith(self._places.queue(queue).later) and not job.started_unix_ms
-        if is_delayed and job.created_unix_ms >= due_unix_ms:
-            return None
-        aside = only(await self._client.get(self._places.aside(queue) + item))
-        if aside and aside.mod_revision == kv.mod_revision:
-            return None
-        self._last_keys[queue] = kv.key
-        return UnpartitionedJob(JobId(queue, item.decode()), job.created_unix_ms)
+    async def _is_awaited(self, search: Search, kv: KeyValue, job: Job) -> bool:
+        later_prefix = self._places.queue(search.queue).later
+        is_delayed = kv.key.startswith(later_prefix) and not job.started_unix_ms
+        if is_delayed and job.created_unix_ms >= search.due_unix_ms:
+            return False
+        aside = await self._read(search, self._places.aside(search.queue) + _item_in(kv))
+        return aside is None or aside.mod_revision != kv.mod_revision
+
+    async def _has_failed(self, search: Search, kv: KeyValue, job: Job) -> bool:
+        queue_keys = self._places.queue(search.queue)
+        if not kv.key.startswith(queue_keys.dead):
+            return is_aside(job)
+        outcome_kv = await self._read(search, queue_keys.done + _item_in(kv))
+        outcome = decode_outcome(outcome_kv.value) if outcome_kv else None
+        died_unix_ms = outcome.ended_unix_ms if outcome else job.created_unix_ms
+        is_of_later_run = job.created_unix_ms > search.due_unix_ms
+        return died_unix_ms >= (search.started_unix_ms if is_of_later_run else search.since_unix_ms)
+
+    async def _read(self, search: Search, key: bytes) -> KeyValue | None:
+        return only(await ask(self._client, ops.get(key, revision=search.revision)))
+
+
+def _item_in(kv: KeyValue) -> bytes:
+    return kv.key.rpartition(b"/")[2]

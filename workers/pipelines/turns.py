@@ -1,4 +1,4 @@
-"""Lets a run give up its schedule's turn while a dead job of its partitions closes its gate.
+"""Lets a run give up its schedule's turn while a dead job of its input closes its gate.
 
 Only a person can open such a gate, and later runs do not need this one. But runs may share a
 staging area, so this applies only to a run that has started no stage, and it needs the turn again
@@ -95,7 +95,7 @@ def _is_closed_by_dead_job(stage: Stage, observation: StageObservation | None) -
         state = observation.states[leaf]
         failed = len(observation.tallies[leaf.queue].by_state[PartitionState.FAILED])
         if isinstance(leaf, NoneDead):
-            return state.holds or not failed
+            return state.holds or not (failed or leaf in observation.closed_by_dead_job)
         # A count that would also be short without the failures is waiting for input.
         return state.holds or leaf.place != "done" or state.value + failed < state.target
 

@@ -39,5 +39,5 @@ def test_a_worker_starts_only_if_all_functions_of_the_queue_get_partitions(tmp_p
 
         deploy("{}", "{}")
         error = deploy("by_day", "{}", fails=True)
-        assert "would ignore its jobs without a partition, such as rates" in " ".join(error.split())
+        assert "jobs without a partition to a run, such as rates" in " ".join(error.split())
         deploy("by_day", "by_day")

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from coord.errors import Refused
-from coord.workers import Drained, Limit, Pipeline, Retry, Stage, listed
+from coord.workers import Drained, Limit, NoneDead, NoRetry, Pipeline, Retry, Stage, listed
 from coord.workers.jobs.run_info import RunInfo
 from tests.workers.pipelines.sales import BAD, march
 
@@ -119,6 +119,78 @@ def test_drained_does_not_wait_for_the_jobs_of_pipelines(sales):
     sales.release(Drained("uploads"))
     sales.send(1, north=10)
     sales.app.jobs.pause("uploads")
+    call = sales.app.job_type("count").options(queue="uploads").call(1)
+    sales.app.pipelines.start(Pipeline("other", (Stage("count", listed(call)),)))
+    sales.kit.advance(hours=4)
+    assert sales.published == [(1, 10)]
+
+
+def kill_job_without_partition(sales):
+    sales.kit.fail_next("count", NoRetry("no rates"))
+    handle = sales.app.job_type("count").options(queue="uploads").enqueue(1)
+    sales.kit.run()
+    return handle
+
+
+@pytest.mark.parametrize("remedy", ["replay", "delete"])
+@pytest.mark.parametrize("hours", [0, 4])  # before and after the scheduled time
+def test_none_dead_waits_for_a_dead_job_without_a_partition(sales, hours, remedy):
+    sales.upload.enqueue(march(9), "east", BAD)  # so that a dead job always remains
+    sales.kit.advance(hours=hours)
+    dead = kill_job_without_partition(sales)
+    sales.send(1, north=10, south=20)
+    sales.kit.advance(hours=5 - hours)
+    assert sales.published == []
+    getattr(sales.app.jobs, remedy)(dead.id)
+    sales.kit.advance(minutes=1)
+    assert sales.published == [(1, 30)]
+
+
+def test_a_dead_job_without_a_partition_holds_up_only_its_own_night(sales):
+    sales.release(gate_timeout="3d")
+    dead = kill_job_without_partition(sales)
+    sales.send(1, north=10, south=20)
+    sales.send(2, north=1, south=2)
+    sales.kit.advance(days=1, hours=4)
+    assert sales.published == [(2, 3)]
+    sales.app.jobs.replay(dead.id)
+    sales.kit.advance(minutes=1)
+    assert sales.published == [(2, 3), (1, 30)]
+
+
+def test_the_run_of_a_past_night_ignores_the_dead_job_of_a_later_one(sales):
+    skip_first_night(sales)
+    sales.send(2, north=1, south=2)
+    kill_job_without_partition(sales)
+    sales.kit.advance(minutes=1)
+    sales.app.schedules.run("nightly", due=march(1))
+    sales.kit.run()
+    assert sales.published == [(2, 3), (1, 30)]
+
+
+def test_none_dead_waits_for_a_job_without_a_partition_that_fails_alone(sales):
+    broken = {"yen"}
+
+    @sales.app.job(queue="rates")
+    def rates(currency: str) -> None:
+        if currency in broken:
+            raise ValueError(currency)
+
+    sales.kit.advance(hours=3)
+    for currency in ("yen", "euro"):
+        rates.options(queue="uploads").enqueue(currency)
+    sales.send(1, north=10, south=20)
+    sales.kit.advance(hours=1)
+    assert sales.published == []
+    broken.clear()
+    sales.kit.advance(hours=1, minutes=30)
+    assert sales.published == [(1, 30)]
+
+
+def test_none_dead_ignores_the_dead_jobs_of_pipelines(sales):
+    sales.release(NoneDead("uploads"))
+    sales.send(1, north=10)
+    sales.kit.fail_next("count", NoRetry("no rates"))
     call = sales.app.job_type("count").options(queue="uploads").call(1)
     sales.app.pipelines.start(Pipeline("other", (Stage("count", listed(call)),)))
     sales.kit.advance(hours=4)

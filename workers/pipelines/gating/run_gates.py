@@ -25,9 +25,11 @@ from coord.workers.gates.conditions import (
     Drained,
     Leaf,
     LeafState,
+    NoneDead,
     RunDone,
     Signal,
     decode_given,
+    holds_if,
     leaves,
     signal_names_of,
     signal_state,
@@ -37,7 +39,7 @@ from coord.workers.gates.counts import build_start_counting_ops
 from coord.workers.gates.partition_reads import find_partitioned_queues, has_expired, read_tally
 from coord.workers.gates.partitions import ACCEPTED, PartitionTally, Window, partition_leaves
 from coord.workers.gates.run_reads import RuleVersions
-from coord.workers.gates.unpartitioned_jobs import UnpartitionedJobs
+from coord.workers.gates.unpartitioned_jobs import Search, UnpartitionedJobs
 from coord.workers.gates.windows import (
     Opening,
     counted_keys,
@@ -51,7 +53,7 @@ from coord.workers.gates.windows import (
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
-from coord.workers.jobs.lifecycle.transitions import PendingTxn
+from coord.workers.jobs.lifecycle.transitions import PendingTxn, unchanged_since
 from coord.workers.jobs.operations.filling import build_filling_read
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.pipelines.gating.older_counts import LegacyCounts
@@ -231,7 +233,7 @@ class RunGates:
         for stage in stages:
             accepted_opening = _find_accepted_opening(run, stage, openings)
             observation = await self._with_partitions(
-                info, stage, shared_observation, accepted_opening, tallies, now_unix_ms
+                run, stage, shared_observation, accepted_opening, tallies, now_unix_ms
             )
             observation = _with_accepted_signals(stage, observation, accepted_opening)
             opening = Opening(
@@ -300,7 +302,7 @@ class RunGates:
 
     async def _with_partitions(
         self,
-        run: RunInfo,
+        run: Run,
         stage: Stage,
         observation: StageObservation,
         accepted_opening: Opening | None,
@@ -308,13 +310,14 @@ class RunGates:
         now_unix_ms: int,
     ) -> StageObservation:
         """Add the conditions of a stage that are about partitioned queues."""
+        assert run.info is not None
         stage_leaves = [
             leaf for leaf in partition_leaves(stage.gate) if leaf in observation.partitioned
         ]
         accepted_revision = accepted_opening.opened_revision if accepted_opening else 0
         for queue in sorted({leaf.queue for leaf in stage_leaves}):
             keys = PartitionKeys.of(self._places, queue)
-            window = Window.of(run, stage.partition_days_ago)
+            window = Window.of(run.info, stage.partition_days_ago)
             tally = await tallies(stage.name, keys, window)
             states: dict[Leaf, LeafState] = {
                 leaf: tally.state_of(leaf, accepted_revision)
@@ -327,25 +330,87 @@ class RunGates:
                 # the guards before the next await, while the tally's revision still matches
                 # `states`.
                 observation = evolve(observation, guards=(*observation.guards, *tally.unchanged()))
-                if (await ask(self._client, build_filling_read(self._places, queue))).kvs:
-                    states[drained] = LeafState(0, 1, by="more jobs are being enqueued")
-                elif job := await self._unpartitioned.find(
-                    queue, accepted_revision, run.due_unix_ms
-                ):
-                    states[drained] = LeafState(0, 1, by=f"job {job.id}, which has no partition")
-                    wakes_unix_ms = observation.wake_unix_ms, job.recheck_unix_ms(now_unix_ms)
-                    observation = evolve(observation, wake_unix_ms=min(filter(None, wakes_unix_ms)))
+            observation = await self._with_other_jobs(
+                run,
+                stage,
+                evolve(observation, states={**observation.states, **states}),
+                queue,
+                accepted_revision,
+                now_unix_ms,
+            )
             # Check after reading the tally, so that a concurrent expiry cannot go unnoticed.
             if await has_expired(self._client, keys, window):
-                states = dict.fromkeys(states, _EXPIRED)
-                observation = evolve(observation, impossible=observation.impossible.union(states))
+                observation = evolve(
+                    observation,
+                    states={**observation.states, **dict.fromkeys(states, _EXPIRED)},
+                    impossible=observation.impossible.union(states),
+                )
             observation = evolve(
                 observation,
-                states={**observation.states, **states},
                 tallies={**observation.tallies, queue: tally},
                 was_accepted=accepted_opening is not None,
             )
         return observation
+
+    async def _with_other_jobs(
+        self,
+        run: Run,
+        stage: Stage,
+        observation: StageObservation,
+        queue: str,
+        accepted_revision: int,
+        now_unix_ms: int,
+    ) -> StageObservation:
+        """Make `Drained` and `NoneDead` false if a queue's jobs without a partition require it."""
+        assert run.info is not None
+        assert stage.gate is not None
+        states = dict(observation.states)
+        drained, none_dead = Drained(queue), NoneDead(queue)
+
+        def may_hold(leaf: Leaf) -> bool:
+            return leaf not in observation.partitioned or leaf not in states or states[leaf].holds
+
+        true_leaves = [
+            leaf for leaf in (drained, none_dead) if leaf in states and states[leaf].holds
+        ]
+        # A queue may have many dead jobs, so they are read only when that can decide the gate.
+        if none_dead in true_leaves and not holds_if(stage.gate, may_hold):
+            true_leaves.remove(none_dead)
+        if not true_leaves:
+            return observation
+        filling = await ask(self._client, build_filling_read(self._places, queue))
+        if filling.kvs and drained in true_leaves:
+            states[drained] = LeafState(0, 1, by="more jobs are being enqueued")
+            true_leaves.remove(drained)
+        search = Search(
+            queue=queue,
+            revision=filling.revision,
+            accepted_revision=accepted_revision,
+            since_unix_ms=_start_of_input_unix_ms(run.info),
+            due_unix_ms=run.info.due_unix_ms,
+            started_unix_ms=run.started_unix_ms,
+        )
+        for leaf in true_leaves:
+            if job := await self._unpartitioned.find(leaf, search):
+                failure = "dead: " if job.is_dead else "failing: " if leaf is none_dead else ""
+                states[leaf] = LeafState(0, 1, by=f"{failure}job {job.id}, which has no partition")
+                wakes_unix_ms = observation.wake_unix_ms, job.recheck_unix_ms(now_unix_ms)
+                observation = evolve(
+                    observation,
+                    wake_unix_ms=min(filter(None, wakes_unix_ms)),
+                    closed_by_dead_job=observation.closed_by_dead_job.union([leaf] * job.is_dead),
+                )
+            elif leaf is none_dead:  # a job may die before the stage opens
+                guard = unchanged_since(self._places.queue(queue).dead, search.revision)
+                observation = evolve(observation, guards=(*observation.guards, guard))
+        return evolve(observation, states=states)
+
+
+def _start_of_input_unix_ms(run: RunInfo) -> int:
+    """Return the start of a run's interval, or of its day if the interval is empty."""
+    if run.previous_unix_ms < run.due_unix_ms:
+        return run.previous_unix_ms
+    return round(Window.of(run).start.timestamp() * 1000)
 
 
 def _find_accepted_opening(

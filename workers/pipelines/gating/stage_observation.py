@@ -22,6 +22,7 @@ class StageObservation(Observation):
         counted: the conditions that count since the last opening; see `older_counts`.
         partitioned: the conditions that were evaluated on the run's partitions.
         tallies: those partitions, by queue.
+        closed_by_dead_job: the conditions that a dead job without a partition makes false.
         was_accepted: whether the stage has opened for the same scheduled time before.
         missing_text: the sources to name if the gate times out; see `missing_sources`.
     """
@@ -32,6 +33,7 @@ class StageObservation(Observation):
     counted: frozenset[Leaf] = field(factory=frozenset)
     partitioned: frozenset[Leaf] = field(factory=frozenset)
     tallies: Mapping[str, PartitionTally] = field(factory=dict)
+    closed_by_dead_job: frozenset[Leaf] = field(factory=frozenset)
     was_accepted: bool = False
     missing_text: str = ""
 

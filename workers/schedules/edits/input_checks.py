@@ -71,7 +71,7 @@ async def _find_problem(
 
 
 def _find_ignored_jobs(leaf: Leaf, pipeline: Pipeline, catalog: Catalog) -> str:
-    """Describe a condition that sees only the partitions of a queue which also has other jobs."""
+    """Describe a condition on a queue that has both partitions and other jobs."""
     if not isinstance(leaf, Drained | NoneDead):
         return ""
     ignored = _find_unpartitioned(leaf.queue, catalog)
@@ -81,8 +81,8 @@ def _find_ignored_jobs(leaf: Leaf, pipeline: Pipeline, catalog: Catalog) -> str:
     if not ignored:
         return ""
     return (
-        f"waits for the queue {leaf.queue}, but would ignore its jobs without a partition, such as "
-        f"{min(ignored)}. Put the functions with a partition in their own queue"
+        f"waits for the queue {leaf.queue}, but cannot assign its jobs without a partition to a "
+        f"run, such as {min(ignored)}. Put the functions with a partition in their own queue"
     )
 
 
