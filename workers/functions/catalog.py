@@ -34,7 +34,7 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.functions.arguments import Signature
 from coord.workers.functions.call import NO_DEFAULTS, Call, Defaults
 from coord.workers.functions.function import JobType
-from coord.workers.functions.published import defaults_from, options_from, signature_from
+from coord.workers.functions.published import options_from, signature_from
 from coord.workers.functions.runnable import Runnable
 from coord.workers.functions.schema_check import find_schema_error, ignored_fields
 from coord.workers.functions.schemas import Schema, schema_of
@@ -46,7 +46,12 @@ from coord.workers.jobs.fields.depth import (
 )
 from coord.workers.jobs.fields.encoded import ENCRYPTED, SEAL, split_encoded
 from coord.workers.jobs.fields.type_notes import has_sent_objects, notes_of, without_notes
-from coord.workers.jobs.fleet.functions import KnownFunctions, decode_functions, last_functions_key
+from coord.workers.jobs.fleet.functions import (
+    KnownFunctions,
+    decode_functions,
+    defaults_from,
+    last_functions_key,
+)
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.values.plain import to_plain

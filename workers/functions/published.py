@@ -9,7 +9,6 @@ import msgspec
 
 from coord.errors import Misuse
 from coord.workers.functions.arguments import Signature
-from coord.workers.functions.call import Defaults
 from coord.workers.functions.schemas import json_text, schema_of
 from coord.workers.functions.shapes import ANY, shape_of, type_of
 from coord.workers.functions.task_arguments import AllArguments, is_key_function
@@ -65,13 +64,6 @@ def options_from(parameters: Parameters) -> tuple[JobOptions, tuple[str, ...]]:
         except Misuse:
             missing.append(name)
     return options, tuple(missing)
-
-
-@functools.lru_cache(maxsize=1024)
-def defaults_from(parameters: Parameters) -> Defaults:
-    """Return the published defaults of a function's parameters. Secret ones are not published."""
-    properties = msgspec.json.decode(parameters.schema or "{}").get("properties", {})
-    return {name: schema["default"] for name, schema in properties.items() if "default" in schema}
 
 
 @functools.lru_cache(maxsize=1024)

@@ -59,6 +59,7 @@ from coord.workers.jobs.lifecycle.transitions import (
 from coord.workers.jobs.operations.debounce import is_debounced, release_key
 from coord.workers.limits.blocked_lines import retry_first_jobs
 from coord.workers.limits.corrections import wake_superseded
+from coord.workers.limits.default_costs import DefaultCosts
 from coord.workers.limits.fair_turns import FairTurns
 from coord.workers.limits.lanes import LaneKey
 from coord.workers.limits.ledger import settlement_ops
@@ -152,6 +153,7 @@ class _Admission:
         self._access = QueueAccess(tenure, mirror, lambda: self._limits.call([_LANES]))
         self._revoker = Revoker(tenure, timer, mirror, self._access, fence)
         self._turns = FairTurns(tenure, mirror, lambda limit: self._limits.call([limit]))
+        self._defaults = DefaultCosts(tenure.client, tenure.places)
         self._is_check_due = self._has_invited = False
 
     async def run(self) -> None:
@@ -297,7 +299,9 @@ class _Admission:
             await self._write(self._permits.take_revocations())
             freed_limits = await self._prepare(with_check=_CHECK in names)
             self._turns.review()
-            round_ = _Round(self._tenure, self._mirror, self._fence, self._timer, self._access)
+            round_ = _Round(
+                self._tenure, self._mirror, self._fence, self._timer, self._access, self._defaults
+            )
             with self._mirror.backlog.choosing():
                 is_current = await round_.run(list(dict.fromkeys((*names, *freed_limits))))
             self._turns.review(round_.served)
@@ -344,10 +348,12 @@ class _Round:
         fence: Compare,
         timer: Timer,
         access: QueueAccess,
+        defaults: DefaultCosts,
     ) -> None:
         self._tenure = tenure
         self._mirror = mirror
         self._access = access
+        self._defaults = defaults
         self._backlog = mirror.backlog
         self._queues: dict[bytes, _Queue] = {}
         self._metered: dict[Ticket, tuple[str, ...]] = {}
@@ -390,6 +396,8 @@ class _Round:
         chosen = self._lanes.choose(self._room_in_jobs, ROUND_JOBS)
         self._schedule_refills()  # a token that arrives during this round needs another round
         jobs, repairs = await self._read(chosen)
+        if any(self._lacks_cost(job) for _, job in jobs.values()):
+            await self._defaults.refresh()
         self._now_unix_ms = self._timer.now_unix_ms()
         self._rooms.clear()  # rules may have changed during the read
         places = self._tenure.places
@@ -619,9 +627,15 @@ class _Round:
             self._costs[ticket] = costs
         return True
 
+    def _lacks_cost(self, job: Job) -> bool:
+        """Tell whether a limit needs a cost that is in neither the job's arguments nor headers."""
+        limits = self._mirror.terms(job.limits).with_costs
+        return any(self._usage.cost(name, job) is None for name in limits)
+
     def _get_cost(self, limit: str, ticket: Ticket, job: Job) -> int:
         """Return a job's cost under a limit; 1, with a warning, if it has no valid cost."""
-        if (cost := self._usage.cost(limit, job)) is None:
+        cost = self._usage.cost(limit, job) or self._usage.cost(limit, self._defaults.add_to(job))
+        if cost is None:
             message = "a job has no valid cost for its limit; using a cost of 1"
             log.warning(message, job=str(job_of(ticket)), name=job.name, limit=limit)
         return cost or 1

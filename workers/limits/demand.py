@@ -14,6 +14,7 @@ from coord.workers.jobs.job import Job, decode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.states import State
+from coord.workers.limits.default_costs import DefaultCosts
 from coord.workers.limits.store import LimitView, read_limits
 
 # The estimate is at most this share of the running jobs. Kubernetes ignores less than 0.1, and a
@@ -35,6 +36,11 @@ async def estimate_rate_demand(job_space: JobSpace, queue: QueueView) -> int:
     limits = await read_limits(
         job_space.client, job_space.places, windows, job_space.timer.now_unix_ms()
     )
+    rules = [limit.rule for limit in limits.values() if limit.rule]
+    if any(rule.cost_of(job) is None for rule in rules for job in sample):
+        defaults = DefaultCosts(job_space.client, job_space.places)
+        await defaults.refresh()
+        sample = list(map(defaults.add_to, sample))
     return min(ceiling, _count_admissible(sample, parked_count, limits))
 
 

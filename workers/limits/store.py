@@ -29,6 +29,7 @@ from coord.workers.jobs.lifecycle.transitions import read_admission
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.limits.bucket import Bucket, decode_bucket, deduct_tokens
+from coord.workers.limits.default_costs import DefaultCosts
 from coord.workers.limits.fair_windows import FairWindows
 from coord.workers.limits.kind import LimitKind
 from coord.workers.limits.ledger import bucket_in, units_after
@@ -483,6 +484,10 @@ class LimitStore:
         if job is None:
             return ()
         views = await self._read_views(job.limits)
+        if any(view.rule and view.rule.cost_of(job) is None for view in views.values()):
+            defaults = DefaultCosts(self._client, self._places)
+            await defaults.refresh()
+            job = defaults.add_to(job)
         ahead = await asyncio.gather(*(self._count_ahead(limit, job_id) for limit in job.limits))
         return tuple(
             LimitStatus(view, count, (view.rule.cost_of(job) if view.rule else 1) or 1)

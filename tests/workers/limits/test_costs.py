@@ -1,9 +1,17 @@
 """Limits that count a cost of each job, such as tokens or memory."""
 
+import json
+
 import pytest
 
 from coord.testing.local import in_loop, settle
-from coord.workers import Job, JobId, JobStore, Limit, LimitStore, WhenTaken
+from coord.workers import App, Encryption, Job, JobId, JobStore, Kit, Limit, LimitStore, WhenTaken
+from coord.workers.jobs.fleet.functions import (
+    KnownFunctions,
+    Parameters,
+    encode_functions,
+    last_functions_key,
+)
 from coord.workers.limits.chore import AdmissionChore
 from simulation.jobs.harness.job_world import JobWorld, at_work
 
@@ -52,6 +60,43 @@ async def test_costs_take_tokens_of_a_rate() -> None:
             await _end_one(world)
 
 
+def _declare_ask(app: App, started: list[int], default: int):
+    app.declare_limit("llm", Limit(rate=100, period="1h", burst=100, cost="tokens"))
+
+    @app.job(name="ask", limits="llm")
+    def ask(number: int, tokens: int = default) -> None:
+        started.append(number)
+
+    return ask
+
+
+@pytest.mark.parametrize(
+    ("args", "headers", "expected"),
+    [({}, {}, 2), ({}, {"tokens": "30"}, 3), ({"tokens": 20}, {"tokens": "30"}, 5)],
+)
+def test_a_cost_is_the_argument_or_the_header_or_the_default(args, headers, expected) -> None:
+    app = App()
+    started: list[int] = []
+    ask = _declare_ask(app, started, default=50)
+    with Kit(app) as kit:
+        handles = [ask.options(headers=headers).enqueue(number, **args) for number in range(8)]
+        kit.advance(seconds=10)
+        assert len(started) == expected
+        (status,) = app.limits.explain(handles[-1].id)
+        assert 100 // status.cost == expected
+
+
+def test_a_header_gives_the_cost_of_an_encrypted_argument() -> None:
+    app = App(codecs=[Encryption({1: bytes(32)})])
+    started: list[int] = []
+    ask = _declare_ask(app, started, default=1)
+    with Kit(app) as kit:
+        for number in range(8):
+            ask.options(headers={"tokens": "50"}).enqueue(number, tokens=50)
+        kit.advance(seconds=10)
+        assert len(started) == 2
+
+
 @pytest.mark.parametrize(("args", "fits"), [({"n": 9}, False), ({"n": 1}, True), ({"m": 9}, True)])
 @in_loop
 async def test_a_debounced_call_does_not_inherit_a_smaller_cost(args, fits) -> None:
@@ -72,6 +117,24 @@ async def test_a_debounced_call_does_not_inherit_a_smaller_cost(args, fits) -> N
         if not fits:
             await _end_one(world)
             assert await world.items(world.q.ready) == [second]
+
+
+@in_loop
+async def test_the_steward_follows_a_default_cost_that_a_release_changes() -> None:
+    world, _ = await _world(Limit(concurrency=10, cost="n"))
+
+    async def release(default: int) -> None:
+        schema = json.dumps({"properties": {"n": {"default": default}}})
+        known = KnownFunctions(functions={"f": Parameters(optional=("n",), schema=schema)})
+        await world.client.put(last_functions_key(world.places, "shop"), encode_functions(known))
+
+    async with at_work(world, AdmissionChore):
+        for default, job_count, ready_count in ((6, 1, 1), (2, 5, 3)):
+            await release(default)
+            for _ in range(job_count):
+                await world.enqueue(Job("f", limits=("gpu",)))
+            await settle(200)
+            assert len(await world.items(world.q.ready)) == ready_count
 
 
 @pytest.mark.parametrize(("concurrency", "ready_count"), [(12, 3), (8, 2), (5, 1), (3, 1)])

@@ -28,11 +28,15 @@ def burst_of(rate: int, period_ms: int, burst: int) -> int:
 def units_of(job: Job, cost: str) -> int | None:
     """Return a job's cost in units, from the argument or header that `cost` names.
 
-    Return 1 if `cost` is empty, and None if the value is missing or is not a finite number.
+    Return 1 if `cost` is empty, and None if neither is a finite number. An encrypted argument is
+    not, so its header counts.
     """
     if not cost:
         return 1
-    raw_cost = job.args.get(cost, job.headers.get(cost))
+    return _to_units(job.args.get(cost)) or _to_units(job.headers.get(cost))
+
+
+def _to_units(raw_cost: object) -> int | None:
     try:
         return min(max(1, math.ceil(float(raw_cost))), NUMBER_MAX)  # type: ignore[arg-type]
     except TypeError, ValueError, OverflowError:

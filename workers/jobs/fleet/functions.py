@@ -5,8 +5,8 @@ it. If there is no record, or one of a later version, the worker may know any fu
 """
 
 import hashlib
-from collections.abc import Collection
-from functools import cached_property
+from collections.abc import Collection, Mapping
+from functools import cached_property, lru_cache
 
 import msgspec
 from msgspec.structs import replace
@@ -82,6 +82,13 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
             elif not (self.extra or name in self.required or name in self.optional):
                 return f"got an unexpected argument {name!r}"
         return ""
+
+
+@lru_cache(maxsize=1024)
+def defaults_from(parameters: Parameters) -> Mapping[str, object]:
+    """Return the published defaults of a function's parameters. Secret ones are not published."""
+    properties = msgspec.json.decode(parameters.schema or "{}").get("properties", {})
+    return {name: schema["default"] for name, schema in properties.items() if "default" in schema}
 
 
 class Batching(msgspec.Struct, frozen=True, array_like=True):

@@ -36,7 +36,7 @@ from coord.client.retrying import until_answered
 from coord.errors import Misuse
 from coord.protocol.requests import TxnOp
 from coord.workers.functions.call import unique_hash, without_defaults
-from coord.workers.functions.published import defaults_from, options_from
+from coord.workers.functions.published import options_from
 from coord.workers.functions.task_arguments import name_stored
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.calls.options import Unique
@@ -51,6 +51,7 @@ from coord.workers.jobs.fields.headers import (
     stage_key_in,
 )
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.fleet.functions import defaults_from
 from coord.workers.jobs.job import Job, JobId, encode_job, own_args
 from coord.workers.jobs.lifecycle.durable import KEPT_KEY
 from coord.workers.jobs.lifecycle.transitions import EMPTY_TXN, PendingTxn
