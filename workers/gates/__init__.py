@@ -21,7 +21,7 @@ Partitions and upstream runs:
   partition_reads      reads the records of partitions
   partition_cache      follows those records
   partition_retention  deletes the expired ones
-  unpartitioned_jobs   finds the jobs without a partition for which `Drained` waits
+  unpartitioned_jobs   finds the jobs without a partition that close the gate of a run
   upstream_times       which scheduled times of another schedule a run waits for (no I/O)
   run_reads            reads the runs of those times
   run_states           evaluates `RunDone` from their states (no I/O)

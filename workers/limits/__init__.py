@@ -14,6 +14,7 @@ Deciding which job may start:
   fair_windows    how many jobs a fair limit admits, from the slots of the workers (no I/O)
   terms           the conditions under which a job is admitted (no I/O)
   ledger          tokens that producers have taken without the steward (no I/O)
+  default_costs   the cost of a job that omits its cost argument
   demand          estimates how many jobs a rate would admit with more workers
 
 Admitting jobs:
