@@ -188,7 +188,8 @@ async def order_reason(job_space: JobSpace, status: JobStatus) -> Reason | None:
     if (width := width_of(limit)) > 1:
         text = f"its fan-out runs {width} jobs at a time, and has {jobs_ahead} before it"
         return Reason("order", text, jobs_ahead, name=first_id) if jobs_ahead >= width else None
-    text = f"order key {limit.removeprefix(ORDER_LIMITS)} has {jobs_ahead} jobs before it"
+    jobs_text = "1 job" if jobs_ahead == 1 else f"{jobs_ahead} jobs"
+    text = f"order key {limit.removeprefix(ORDER_LIMITS)} has {jobs_text} before it"
     with if_permitted():
         first_job = await find(job_space, first_id)
         text += f"; the first, {first_id}, is {first_job.state.label if first_job else 'gone'}"

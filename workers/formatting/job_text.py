@@ -77,7 +77,8 @@ def job_lines(found: JobStatus) -> Iterator[str]:
     history = latest.history if latest else ()
     for attempt in history:
         cause = hide_url_secrets(headline(attempt.cause)) or "it asked to be run later"
-        yield f"attempt {attempt.number} on {attempt.worker or '?'}: {cause}"
+        place = f" on {attempt.worker}" if attempt.worker else ""  # a lost worker leaves no name
+        yield f"attempt {attempt.number}{place}: {cause}"
 
 
 def _describe_wait(job: Job) -> str:
