@@ -103,6 +103,8 @@ class WorkerEntry(msgspec.Struct, frozen=True):
     # See `queue_slots.describe_capacity`.
     _queue_capacity: Annotated[dict[str, tuple[int, int]], Since(9, is_optional=True)] = {}
     _prefetches: Annotated[bool, Since(9, is_optional=True)] = False  # a job or more for each slot
+    # The source of its application's declarations, such as "app.shop"; "" if unknown.
+    _application: Annotated[str, Since(9, is_optional=True)] = ""
 
     @property
     def given_queues(self) -> tuple[str, ...]:

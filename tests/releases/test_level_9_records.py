@@ -25,6 +25,7 @@ RECORDS = {
         4,
         _queue_capacity={"embed": (2, 32)},
         _prefetches=True,
+        _application="app.shop",
     ),
     "unavailable service": Failing(1_000, "unavailable"),
     "bulk action": BulkAction("token", "Retry", 5, 1, "refused", "warned", 1_000, 2_000, "stopped"),

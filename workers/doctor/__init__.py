@@ -47,4 +47,5 @@ Configuration:
   import_failures      workers that could not import their application
   role_findings        roles that are outdated or lack a permission
   setting_findings     settings whose stored value running programs reject
+  shared_names         job functions that two applications declare under the same name
 """

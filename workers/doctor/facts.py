@@ -33,6 +33,7 @@ from coord.workers.doctor.run_backlogs import (
 )
 from coord.workers.doctor.run_health import RunHealth, are_repaired, read_run_health
 from coord.workers.doctor.setting_findings import find_setting_findings
+from coord.workers.doctor.shared_names import find_shared_names
 from coord.workers.doctor.started_backlogs import read_started_backlogs
 from coord.workers.doctor.successes import Successes
 from coord.workers.doctor.superseded_jobs import replay_risk
@@ -69,6 +70,7 @@ READS = 5  # number of reads to time, one after another
 READING_CHECKS: dict[str, Callable[[JobSpace, Overview], Awaitable[Iterable[Finding]]]] = {
     "partial_runs": find_partial_runs,
     "settings": find_setting_findings,
+    "shared_names": find_shared_names,
     "vanished_items": find_vanished_items,
 }
 """The checks that read their own data, by name. The console and the metrics also run them."""

@@ -199,6 +199,7 @@ class Worker:
                 held_jobs=held,
             ),
             _prefetches=self._pace.ahead(self._pool.slots) >= self._pool.slots,
+            _application=self._pool.application.source,
         )
 
     def restart_children(self) -> None:

@@ -1,5 +1,6 @@
 """`coord job check`: what a release would do with the work that is waiting."""
 
+import functools
 import logging
 import os
 import sys
@@ -24,13 +25,19 @@ from coord.cli.output import (
 from coord.process.exit_codes import ExitCode
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-lazy from coord.cli.jobs.waiting_work import Work, check_future_jobs, check_plain_jobs
+lazy from coord.cli.jobs.waiting_work import (
+    OtherApps,
+    Work,
+    check_future_jobs,
+    check_plain_jobs,
+)
 lazy from coord.process.rich_console import EscapingConsole
 lazy from coord.workers.flows.check import Forecast, check_jobs
 lazy from coord.workers.schedules.scheduler.beat_queues import is_beat_queue
 
 LINES_APART_S = 5.0
 SAMPLES = 3
+_PLURALS = {"continues": "continue", "fails": "fail", "depends": "depend"}
 
 
 class Group(msgspec.Struct):
@@ -64,7 +71,7 @@ async def check(
     Checks jobs, retries, schedules, pipeline stages and outbox rows against the functions and
     signatures of the code given with -A, and replays durable jobs. Run this before you deploy.
     Schedules that the application itself declares are skipped, because the release replaces them.
-    So are those of Celery beat.
+    So are those of Celery beat, and the work that a live worker of another application would run.
 
     Checks QUEUE, or all queues. No jobs or steps run, and nothing is written. The code outside
     steps does run, so use the same settings as the new workers.
@@ -90,10 +97,13 @@ async def check(
     groups: dict[tuple[object, ...], Group] = {}
     counts = Counter(continues=0)
     out = sys.stdout
+    other_apps = await OtherApps.read(store, app)
 
+    @functools.cache
     def is_wanted(its_queue: str, function: str) -> bool:
         is_selected = queue in (None, its_queue) and name in (None, function)
-        return is_selected and not is_beat_queue(its_queue)  # only Celery beat has its function
+        # Only Celery beat has the function of its queue.
+        return is_selected and not (is_beat_queue(its_queue) or other_apps.run(its_queue, function))
 
     def count(work: Work, forecast: Forecast | None = None, *, is_dead: bool = False) -> None:
         forecast = forecast or Forecast("stranded" if work.obstacle else "continues", work.obstacle)
@@ -125,6 +135,8 @@ async def check(
             count(work)
     if not ids:
         largest_first = sorted(groups.values(), key=lambda group: -group.count)
+        if other_apps.with_work:
+            print_note(form, f"skipped the work of {', '.join(sorted(other_apps.with_work))}")
         _print(largest_first, counts, form)
     if groups:
         raise click.exceptions.Exit(ExitCode.NOT_DONE)
@@ -132,7 +144,8 @@ async def check(
 
 def _summary(counts: Counter[str]) -> str:
     return f"{counts.total()} checked: " + ", ".join(
-        f"{n} {outcome}" for outcome, n in counts.items()
+        f"{n} {outcome if n == 1 else _PLURALS.get(outcome, outcome)}"
+        for outcome, n in counts.items()
     )
 
 

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Container, Iterator
 from itertools import product
+from typing import Self
 
 import click
 from attrs import evolve, frozen
@@ -28,6 +29,7 @@ from coord.workers.pipelines.spec import Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.schedule import Schedule
+from coord.workers.worker_registry import WorkerEntry, read_worker_functions
 
 # In the order in which jobs move, so that the scan does not miss one that moves meanwhile.
 _UNFINISHED = (State.LATER, State.PARKED, State.READY, State.RUNNING)
@@ -51,6 +53,45 @@ class Work:
     id: str
     function: str
     obstacle: str
+
+
+class OtherApps:
+    """The other applications that have live workers in the job space.
+
+    A release can rename its application or all its functions. So only a worker that differs in both
+    counts, or the check would skip the jobs that such a release leaves behind.
+
+    Attributes:
+        with_work: the applications for which `run` has returned True.
+    """
+
+    def __init__(self, workers: list[tuple[WorkerEntry, Container[str]]]) -> None:
+        self._workers = workers
+        self.with_work = set[str]()
+
+    @classmethod
+    async def read(cls, store: JobStore, app: App) -> Self:
+        """Find the live workers that do not belong to any release of `app`."""
+        own_names = ("", app._release[0])
+        workers: list[tuple[WorkerEntry, Container[str]]] = [
+            (live.worker, live.known.functions)
+            for live in await read_worker_functions(store.client, store.places)
+            if live.worker._application not in own_names
+            and not live.worker.ending
+            and live.known
+            and live.known.functions.keys().isdisjoint(app.names)
+        ]
+        return cls(workers)
+
+    def run(self, queue: str, function: str) -> bool:
+        """Tell whether one of these applications runs the jobs of a function in a queue."""
+        applications = {
+            worker._application
+            for worker, functions in self._workers
+            if function in functions and worker.runs(queue)
+        }
+        self.with_work |= applications
+        return bool(applications)
 
 
 async def check_future_jobs(store: JobStore, app: App, is_wanted: IsWanted) -> AsyncIterator[Work]:

@@ -422,6 +422,35 @@ async def a_dead_job_blocks_its_order_key(shop):
     yield ()
 
 
+@state
+async def two_applications_declare_the_same_name(shop):
+    async def start_other_worker(name, queue, application="app.service"):
+        client, places = shop.store.client, shop.store.places
+        known = KnownFunctions(functions={name: Parameters(options=f'{{"queue":"{queue}"}}')})
+        entry = WorkerEntry(
+            "other", "box", 2, VERSION, (queue,), 1, functions=known.hash, _application=application
+        )
+        await client.put(places.workers + b"other", msgspec.json.encode(entry))
+        await client.put(places.functions_of(known.hash, "other"), encode_functions(known))
+
+    shop.entry = {"_application": "app.shop"}
+    shop.queues = ("mail",)
+    shop.parameters["send"] = Parameters(options='{"queue":"mail"}')
+    await start_other_worker("send", "mail")
+    yield ("workers shared_names",)
+    shop.says("the applications app.service and app.shop both declare send,")
+    await start_other_worker("track", "mail")
+    yield ()
+    await start_other_worker("send", "mail", "app.shop")  # another release
+    yield ()
+    await start_other_worker("send", "service")
+    yield ()
+    shop.queues = ("*",)
+    yield ("workers shared_names",)
+    shop.queues = ("mail",)
+    yield ()
+
+
 async def _outage(shop, start):
     shop.is_down = True
     await start()

@@ -9,24 +9,31 @@ from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import click
+import msgspec
 import pytest
 from structlog.testing import capture_logs
 
 from coord.cli.jobs.parts import confirmation
+from coord.version import VERSION
 from coord.workers import (
     App,
     Approval,
     AsyncFlow,
     Flow,
+    Job,
     Kit,
     NoRetry,
     Outbox,
     PipelineBuilder,
+    Schedule,
     State,
     Unique,
 )
 from coord.workers.app.operations import signal_or_start
+from coord.workers.jobs.fleet.functions import KnownFunctions, Parameters, encode_functions
 from coord.workers.jobs.queries.lookup import FIND_JOBS
+from coord.workers.schedules.schedule import Cron
+from coord.workers.worker_registry import WorkerEntry
 
 pytestmark = pytest.mark.quick
 
@@ -110,7 +117,7 @@ def test_the_check_groups_what_would_be_suspended_and_changes_nothing(
 ) -> None:
     command, revision = ("job", "check", "-A", "checked_shop:app"), kit.client.get("x").revision
     told = coord_command(*command)
-    assert (told.exit_code, told.stdout) == (0, "4 checked: 4 continues\n")
+    assert (told.exit_code, told.stdout) == (0, "4 checked: 4 continue\n")
     shop.cents = 7
     told = coord_command(*command, "-w", "json")
     (group,) = json.loads(told.stdout)["groups"]
@@ -404,3 +411,40 @@ def test_the_check_leaves_the_work_of_celery_beat_to_beat(
         beat.schedule("celery.nightly", "0 8 * * *", send)
         send.options(delay=60).enqueue()
         assert coord_command(*CHECK).exit_code == exit_code
+
+
+@pytest.mark.parametrize(
+    ("application", "functions", "queue", "is_skipped"),
+    [
+        ("app.service", ["track"], "default", True),
+        ("app.service", ["track"], "other", False),
+        ("app.moved", ["track", "order"], "default", False),  # an earlier release in another module
+        (f"app.{__name__}", ["track"], "default", False),  # an earlier release with other functions
+        ("", ["track"], "default", False),  # a worker of 0.12.0
+    ],
+)
+def test_the_check_skips_the_work_of_another_application(
+    shop: Shop,
+    kit: Kit,
+    coord_command: Any,
+    application: str,
+    functions: list[str],
+    queue: str,
+    is_skipped: bool,
+) -> None:
+    places = shop.app.places
+    known = KnownFunctions(functions=dict.fromkeys(functions, Parameters()))
+    entry = WorkerEntry(
+        "w", "box", 1, VERSION, (queue,), 1, functions=known.hash, _application=application
+    )
+    kit.client.put(places.workers + b"w", msgspec.json.encode(entry))
+    kit.client.put(places.functions_of(known.hash, "w"), encode_functions(known))
+    shop.app.jobs.enqueue("default", Job("track"))
+    kit.schedules.set(Schedule("nightly", Job("track"), Cron("0 3 * * *")))
+    shop.order.enqueue(1)
+    told = coord_command("job", "check", "-A", "checked_shop:app")
+    if is_skipped:
+        assert told.stdout == "skipped the work of app.service\n1 checked: 1 continues\n"
+    else:
+        assert told.stdout.endswith("3 checked: 1 continues, 2 stranded\n")
+    assert told.exit_code == (0 if is_skipped else 1)
