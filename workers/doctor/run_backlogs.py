@@ -18,7 +18,7 @@ from coord.workers.doctor.run_health import RunHealth
 from coord.workers.errors import UnknownPipeline
 from coord.workers.gates.conditions import RunDone, leaves
 from coord.workers.gates.run_reads import RuleVersions, RunHistory
-from coord.workers.gates.run_states import format_scheduled_time
+from coord.workers.gates.run_states import UNSUCCESSFUL_STATES, format_scheduled_time
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.job_space import JobSpace
@@ -34,7 +34,7 @@ from coord.workers.schedules.keys import KEPT_RUNS_MIN
 from coord.workers.schedules.scheduler.beat_queues import NEEDS_BEAT, is_beat_queue
 from coord.workers.schedules.store import Listed
 from coord.workers.timetable.intervals import read_fired
-from coord.workers.timetable.times import count_due_times, interval_start
+from coord.workers.timetable.times import count_due_times, interval_start, iso
 
 
 async def read_steward_backlogs(job_space: JobSpace, due_unix_ms: int | None) -> list[Backlog]:
@@ -202,18 +202,17 @@ async def read_stage_backlogs(
         )
         # In alerts, this finding takes the place of the reminders about the approvals.
         remedy = await _describe_approvals(pipelines, pipeline, run)
-        remedy += see(f"pipeline show {pipeline}")
-        if run.schedule:
+        upstream, repair = await _describe_lost_upstream(job_space, spec, run)
+        remedy += repair + see(f"pipeline show {pipeline}")
+        if run.schedule and not repair:
             remedy += (f"after a deployment, coord pipeline retry {pipeline} updates its stages",)
         missing = await awaited_sources_text(job_space, pipeline, spec, run)
-        has_rejections = any(stopped.schedule in awaited for stopped in runs.stopped)
-        rejected = await _describe_rejected_input(job_space, spec, run) if has_rejections else ""
         return Backlog(
             Subject("pipeline", pipeline), "stalled",
             f"no stage of {run.title} has started or finished",
             advanced_unix_ms(run), DAY_MS, remedy=remedy, extent=(advanced_unix_ms(run),),
             is_held=True, awaits=(*sorted(queues), *sorted(failed), "steward"),
-            why=rejected or missing, safe_why=rejected or (missing and "sources are missing"),
+            why=upstream or missing, safe_why=upstream or (missing and "sources are missing"),
         )  # fmt: skip
 
     idle_runs = [
@@ -238,17 +237,26 @@ def _find_awaited_schedules(spec: Pipeline, run: Run) -> set[str]:
     return {leaf.schedule for leaf in conditions if isinstance(leaf, RunDone)}
 
 
-async def _describe_rejected_input(job_space: JobSpace, spec: Pipeline, run: Run) -> str:
-    """Name the first rejected run that a pipeline is waiting for; "" if there is none."""
+async def _describe_lost_upstream(
+    job_space: JobSpace, spec: Pipeline, run: Run
+) -> tuple[str, Remedy]:
+    """Name the first awaited run that will not succeed by itself, and the remedy if it is known."""
     rules = RuleVersions(job_space.client, job_space.places)
     for leaf in (*leaves(stage.gate) for stage in find_stages_at_gates(spec, run)):
         if run.info and isinstance(leaf, RunDone):
             history = RunHistory(job_space.client, job_space.places, leaf.schedule, rules)
-            for upstream in await history.awaited_at_gate(run.info, leaf) or ():
-                if upstream.is_rejected and not upstream.is_done:
+            with if_permitted():
+                for upstream in await history.awaited_at_gate(run.info, leaf) or ():
                     due = format_scheduled_time(run.info, upstream.due_unix_ms)
-                    return f"{leaf.schedule} of {due} was rejected, and needs a correction"
-    return ""
+                    subject = f"{leaf.schedule} of {due}"
+                    if upstream.is_rejected and not upstream.is_done:
+                        return f"{subject} was rejected, and needs a correction", ()
+                    if upstream.state in UNSUCCESSFUL_STATES:
+                        how = "has not succeeded" if upstream.run else "has no run"
+                        time = iso(upstream.due_unix_ms, run.info.zone)
+                        remedy = fix(f"schedule run {leaf.schedule} --due {time} --overlap")
+                        return f"it waits for {subject}, which {how}", remedy
+    return "", ()
 
 
 def _may_depend_on(run: Run, other: Run) -> bool:

@@ -25,7 +25,7 @@ from coord.workers.gates.upstream_times import DUE_TIMES_MAX
 from coord.workers.jobs.run_info import INCOMPLETE, RunInfo, due_text, local_time
 
 NAMED_MAX = 3  # upstream runs listed in one explanation
-_UNSUCCESSFUL_STATES = ("failed", "cancelled", "expired", "missing", *INCOMPLETE)
+UNSUCCESSFUL_STATES = ("failed", "cancelled", "expired", "missing", *INCOMPLETE)
 
 
 def evaluate_run_done(
@@ -89,7 +89,7 @@ def _should_stop_waiting(leaf: RunDone, waiting_run: RunInfo, run: AwaitedRun) -
     # A user who requests a run for an old day can backfill the upstream schedule too.
     if run.state == "early":
         return waiting_run.cause in ("due", "buffered")
-    return leaf.if_failed == "fail" and run.state in _UNSUCCESSFUL_STATES
+    return leaf.if_failed == "fail" and run.state in UNSUCCESSFUL_STATES
 
 
 def _describe_upstream_run(leaf: RunDone, waiting_run: RunInfo, run: AwaitedRun) -> str:
