@@ -587,12 +587,10 @@ class Evaluation(msgspec.Struct, frozen=True, omit_defaults=True):
         return (" or " if self.target < len(self.parts) else " and ").join(texts)
 
     def evidence(self) -> tuple[str, ...]:
-        """Return descriptions of the leaves that hold, with details such as a signal's sender."""
-        return tuple(
-            leaf.condition + (f" ({leaf.by})" if leaf.by else "")
-            for leaf in self.leaves()
-            if leaf.holds
-        )
+        """Describe the leaves that make it hold, with details such as a signal's sender."""
+        if self.parts:
+            return tuple(*part.evidence() for part in self.parts if part.holds or not self.holds)
+        return (self.condition + (f" ({self.by})" if self.by else ""),) if self.holds else ()
 
 
 def evaluate(condition: Condition, look: Callable[[Leaf], LeafState]) -> Evaluation:

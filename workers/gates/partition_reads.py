@@ -23,11 +23,14 @@ async def find_partitioned_queues(
     return {name for name, reply in zip(names, replies, strict=True) if reply.kvs}
 
 
-async def read_tally(client: KeyStore, keys: PartitionKeys, window: Window) -> PartitionTally:
-    """Read all partitions of a window at one revision."""
+async def read_tally(
+    client: KeyStore, keys: PartitionKeys, window: Window, revision: int = 0
+) -> PartitionTally:
+    """Read all partitions of a window at `revision`, or the newest if that is 0 or compacted."""
     while True:
         tally = PartitionTally(keys, window)
-        tally.revision = (await client.get(keys.declared)).revision
+        tally.revision = revision or (await client.get(keys.declared)).revision
+        revision = 0
         with UntilCompacted():
             for low, high in tally.ranges:
                 pages = Pages(client, low, high, limit=PAGE_RECORDS, revision=tally.revision)

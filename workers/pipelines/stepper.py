@@ -25,7 +25,7 @@ from coord.workers.jobs.run_info import RunInfo, record_outcome
 from coord.workers.pipelines.added_periods import add_missing_period
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.data_versions import find_unchanged_stage
-from coord.workers.pipelines.gating.missing_sources import check_sources
+from coord.workers.pipelines.gating.missing_sources import check_sources, update_record
 from coord.workers.pipelines.gating.run_gates import build_trim_openings_op
 from coord.workers.pipelines.gating.stage_observation import StageObservation
 from coord.workers.pipelines.job_notes import JobNotes
@@ -60,7 +60,7 @@ from coord.workers.pipelines.run import (
     reviving_stages,
     stages_in,
 )
-from coord.workers.pipelines.spec import Pipeline
+from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.stage_jobs import JOBS_AT_ONCE, JobsGone, RetryChildren, StageJobs
 from coord.workers.pipelines.stage_reset import clear_stage
 from coord.workers.pipelines.starting_stages import StageStarts, check_starts
@@ -91,6 +91,7 @@ class _Snapshot:
         absent_cancels: the cancel keys that did not exist in the cache.
         observed: the external conditions of each stage's gate, once they have been read.
         source_records: operations that record the input of the stages that stop waiting.
+        lacking: those of these stages that lack some input.
         starts: what the other runs of its scheduled time mean for the stages that open.
         turn_ops: operations that take or give up its schedule's turn.
     """
@@ -101,6 +102,7 @@ class _Snapshot:
     absent_cancels: tuple[bytes, ...]
     observed: Mapping[str, StageObservation] = field(factory=dict, kw_only=True)
     source_records: tuple[TxnOp, ...] = field(default=(), kw_only=True)
+    lacking: tuple[Stage, ...] = field(default=(), kw_only=True)
     starts: StageStarts = field(factory=StageStarts, kw_only=True)
     turn_ops: tuple[TxnOp, ...] = field(default=(), kw_only=True)
 
@@ -300,6 +302,7 @@ class Stepper:
                     snapshot,
                     observed=observed,
                     source_records=snapshot.source_records + check.steps,
+                    lacking=snapshot.lacking + (spec.stage(name),) * check.has_record,
                 )
         return snapshot
 
@@ -523,6 +526,9 @@ class Stepper:
             _log_version_warnings(snapshot, new_run)
             if new_run.state not in RUN_ENDED and isinstance(run_ops[0], Put):
                 self._decoded_runs[snapshot.id] = run_ops[0].value, new_run
+            for stage in snapshot.lacking:
+                observed = snapshot.observed[stage.name]
+                await update_record(self._job_space, new_run, stage, observed, reply.revision)
             return []
         if snapshot.starts.guards:  # no watch of this pipeline reports a change of another run
             self._view.mark_changed(snapshot.id)

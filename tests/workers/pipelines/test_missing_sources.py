@@ -5,8 +5,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from coord.client import ops
 from coord.workers import AnyOf, PipelineBuilder, RunTime, all_done
+from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
+from coord.workers.pipelines import stepper
 from coord.workers.pipelines.gating import missing_sources
 from coord.workers.pipelines.gating.missing_sources import (
     MissingInput,
@@ -14,6 +17,7 @@ from coord.workers.pipelines.gating.missing_sources import (
     Shortfall,
     missing_key,
 )
+from simulation.jobs.harness.hand_worker import HandWorker, Held
 from tests.workers.pipelines.sales import BAD, doctor
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "missing-sources-level-5.txt"
@@ -51,6 +55,7 @@ def test_a_run_that_starts_at_its_deadline_is_incomplete_until_it_is_recomputed(
     night(sales, 1, north=1, south=1)
     night(sales, 2, north=1, **south)
     assert scan(sales).missing == SOUTH
+    assert scan(sales).run.opened_by == ("it is 2026-03-02 23:50:00Z",)
     (finding,) = doctor(sales.kit, "schedule")
     assert (finding.severity.value, SOUTH in finding.text) == ("warning", True)
     night(sales, 3, north=1, south=1)
@@ -59,6 +64,34 @@ def test_a_run_that_starts_at_its_deadline_is_incomplete_until_it_is_recomputed(
     sales.send(2, south=1)
     sales.rerun()
     assert doctor(sales.kit, "schedule") == []
+
+
+@pytest.mark.parametrize("west", [{}, {"west": 1}])
+def test_a_source_that_succeeds_while_the_gate_opens_is_not_missing(sales, monkeypatch, west):
+    sales.release(until_deadline(2 + len(west)))
+    night(sales, 1, north=1, south=1, **west)
+    sales.send(2, north=1)
+    sales.app.jobs.pause("uploads")
+    sales.send(2, south=1)
+    finished = []
+
+    async def check_and_finish_the_upload(job_space, *args):
+        check = await missing_sources.check_sources(job_space, *args)
+        client, keys = job_space.client, job_space.places.queue("uploads")
+        lease = (await client.grant(ttl=60)).lease
+        # This claim ignores the pause, so the kit's worker cannot take the job first.
+        reply = await client.txn(success=[ops.claim(keys.ready, keys.held_by("w"), lease, 1)])
+        for kv in reply.replies[0].kvs:
+            job_id = JobId("uploads", kv.key.rpartition(b"/")[2].decode())
+            held = Held(job_id, kv, decode_job(kv.value))
+            finished.append(await HandWorker(client, lease).complete(held))
+        return check
+
+    monkeypatch.setattr(stepper, "check_sources", check_and_finish_the_upload)
+    sales.kit.advance(days=1)
+    assert (finished, sales.outdated()) == ([True], [])
+    assert scan(sales).missing == ("missing from queue uploads: west" if west else "")
+    assert len(doctor(sales.kit, "schedule")) == len(west)
 
 
 def test_a_rerun_that_still_lacks_the_source_stays_incomplete(sales):

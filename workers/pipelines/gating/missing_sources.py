@@ -19,7 +19,7 @@ from collections.abc import Collection, Iterable, Mapping
 from datetime import timedelta
 
 import msgspec
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.protocol.requests import TxnOp
@@ -131,10 +131,17 @@ async def read_missing_at(
 
 @frozen
 class SourceCheck:
-    """The text to add to the error of a gate timeout, and the operations to store with the step."""
+    """What a stage lacks when it stops waiting.
+
+    Attributes:
+        text: the text to add to the error of a gate timeout.
+        steps: the operations to store with the step.
+        has_record: whether those store a `MissingInput`.
+    """
 
     text: str
     steps: tuple[TxnOp, ...]
+    has_record: bool
 
 
 async def check_sources(
@@ -199,8 +206,30 @@ async def check_sources(
         if shortfall.sources.count or shortfall.is_before_first
     )
     return SourceCheck(
-        "; ".join(map(str, reportable_shortfalls)), (*ops_by_stage.values(), *trim_ops)
+        "; ".join(map(str, reportable_shortfalls)),
+        (*ops_by_stage.values(), *trim_ops),
+        has_record=bool(record.shortfalls and run.schedule),
     )
+
+
+async def update_record(
+    job_space: JobSpace, run: Run, stage: Stage, observed: StageObservation, revision: int
+) -> None:
+    """Make the record that a step has stored at `revision` describe the input at that revision.
+
+    A partition may have succeeded since the step read its gate. The run then uses it and does not
+    become outdated, so no recomputation would correct the record. Making the step conditional on
+    the partitions instead would keep a deadline from opening the gate while uploads keep arriving.
+    """
+    assert run.info is not None, "only such runs have partitions"
+    client, places = job_space.client, job_space.places
+    tallies = {
+        queue: await read_tally(client, PartitionKeys.of(places, queue), tally.window, revision)
+        for queue, tally in observed.tallies.items()
+    }
+    check = await check_sources(job_space, run, stage, evolve(observed, tallies=tallies))
+    key = missing_key(places, run.schedule, run.info.due_unix_ms, stage.name)
+    await client.txn([ops.modified(key, "==", revision)], check.steps)
 
 
 async def _read_shortfall(
