@@ -11,12 +11,24 @@ from pathlib import Path
 @functools.lru_cache(maxsize=4096)
 def is_installed_file(filename: str) -> bool:
     """Return whether a file belongs to an installed package, other than an editable one."""
-    path = Path(os.path.abspath(filename))
-    if any(map(path.is_relative_to, (*site.getsitepackages(), site.getusersitepackages()))):
+    path = os.path.abspath(filename)
+    site_folders = (*site.getsitepackages(), site.getusersitepackages())
+    if any(_find_entry(os.path.normpath(folder), path) for folder in site_folders):
         return True
     # After `pip install --target`, libraries can share a folder with the application.
-    folders = filter(path.is_relative_to, _list_search_folders())
-    return any(path.relative_to(folder).parts[0] in _installed_names(folder) for folder in folders)
+    return any(
+        (entry := _find_entry(folder, path)) and entry in _installed_names(folder)
+        for folder in _list_search_folders()
+    )
+
+
+def _find_entry(folder: str, path: str) -> str:
+    """Return the entry of a folder that leads to a path; "" if the path is outside it.
+
+    This runs for every loaded module when an application is imported, and pathlib is slow.
+    """
+    prefix = os.path.join(folder, "")
+    return path.removeprefix(prefix).partition(os.sep)[0] if path.startswith(prefix) else ""
 
 
 def _list_search_folders() -> list[str]:
