@@ -15,7 +15,9 @@ from collections.abc import Iterator
 import pytest
 import structlog
 from hypothesis import settings
+from hypothesis.internal.entropy import deterministic_PRNG
 
+from coord.auth import scram
 from coord.process import under_test
 from coord.transport.zmtp import raise_file_limit
 
@@ -57,10 +59,27 @@ def default_log_configuration() -> None:
     structlog.reset_defaults()
 
 
-@pytest.fixture(autouse=True)
-def no_frozen_objects() -> None:
-    """Commands freeze all objects, which hides them from Hypothesis and from searches for leaks."""
+@pytest.fixture(autouse=True, scope="session")
+def frozen_imports() -> Iterator[None]:
+    """Hide the collected tests and their imports from the garbage collector, and nothing else.
+
+    They would add a second to each full collection. Commands freeze all objects when they start,
+    which would hide those of tests from the searches for leaks.
+    """
     gc.unfreeze()
+    with deterministic_PRNG():  # at its first use, Hypothesis must see who refers to its generator
+        gc.freeze()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(gc, "freeze", lambda: None)
+        yield
+
+
+@pytest.fixture(autouse=True, scope="module")
+def cheap_password_hashes() -> Iterator[None]:
+    """Store passwords with few iterations, because every login repeats them."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(scram, "ITERATIONS", scram.ITERATIONS_MIN)
+        yield
 
 
 @pytest.fixture

@@ -57,8 +57,7 @@ def isolated(tmp_path, monkeypatch) -> None:
 
 @pytest.fixture
 def own_cluster(isolated, tmp_path, monkeypatch):
-    """Send commands to a new cluster of one member, where passwords are quick to hash."""
-    monkeypatch.setattr("coord.auth.scram.ITERATIONS", 4096)
+    """Send commands to a new cluster of one member."""
     with started_cluster(tmp_path, nodes=1) as cluster:
         monkeypatch.setenv("COORD_ENDPOINTS", cluster.endpoints)
         yield cluster

@@ -101,7 +101,6 @@ def cluster(tmp_path_factory):
 @pytest.fixture
 def member(cluster, monkeypatch):
     monkeypatch.setenv("COORD_ENDPOINTS", cluster.endpoints)
-    monkeypatch.setattr("coord.auth.scram.ITERATIONS", 4096)
     Path("worker.password").write_text("password")
 
 

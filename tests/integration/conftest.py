@@ -1,22 +1,13 @@
-"""Certificates and cheap password hashes for clusters of real processes on this machine."""
+"""Certificates for clusters of real processes on this machine."""
 
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
-from coord.auth import scram
 from coord.certificates import issuer
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from tests.forked_programs import pytest_runtest_setup, pytest_runtest_teardown  # noqa: F401
-
-
-@pytest.fixture(autouse=True, scope="module")
-def cheap_password_hashes():
-    """Store passwords with few iterations, because every login repeats them."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(scram, "ITERATIONS", scram.ITERATIONS_MIN)
-        yield
 
 
 @pytest.fixture

@@ -10,6 +10,11 @@ from coord.client.auth import kept_password
 from coord.client.passwords import generate_password, iterations_for
 
 
+@pytest.fixture(scope="module")
+def cheap_password_hashes():
+    """Keep the real number of iterations, unlike all other tests."""
+
+
 def test_a_generated_password_is_stored_with_the_minimum():
     assert verifiers.decode(kept_password(generate_password())).iterations == 4096
 
