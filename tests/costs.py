@@ -21,6 +21,8 @@ ROOT = Path(__file__).parents[1]
 COSTS = ROOT / "tests/costs.json"
 TEST_COSTS = ROOT / "build/test-costs.tsv"
 LISTED_MIN_S = 5
+UNLISTED_S = {True: 3, False: 1}
+"""The cost of any other file, by whether it has real processes."""
 
 
 def read_costs():
@@ -29,10 +31,23 @@ def read_costs():
 
 
 def costly_first(items):
-    """Order tests by the cost of their file; of unlisted files, those with processes come first."""
-    costs = {_file_of(item): 1 for item in items if item.get_closest_marker("integration")}
-    costs |= read_costs()
-    return sorted(items, key=lambda item: -costs.get(_file_of(item), 0))
+    """Order tests by the cost of their file, and mix files that wait with files that compute.
+
+    Otherwise, the files with real processes come first. They leave the cores idle while they wait,
+    and overload them when they all start something.
+    """
+    files = dict.fromkeys(map(_file_of, items), False)
+    files |= {_file_of(item): True for item in items if item.get_closest_marker("integration")}
+    listed = read_costs()
+    places = {}
+    for kind, unlisted_s in UNLISTED_S.items():
+        costs = {file: listed.get(file, unlisted_s) for file in files if files[file] == kind}
+        total_s = sum(costs.values())
+        start_s = 0
+        for file in sorted(costs, key=costs.get, reverse=True):
+            places[file] = (start_s / total_s, -costs[file])
+            start_s += costs[file]
+    return sorted(items, key=lambda item: places[_file_of(item)])
 
 
 def _file_of(test):

@@ -87,12 +87,13 @@ class Tiers:
         with guaranteed() if is_guarantee else nullcontext():
             return (yield)
 
-    @pytest.hookimpl(tryfirst=True)  # before -k and -m take cases away
+    @pytest.hookimpl(wrapper=True)
     def pytest_collection_modifyitems(self, config, items):
         self.collected = [each.nodeid for each in items]
         for item in items:
             if function_of(item.nodeid) in self.guarantees and item.get_closest_marker("campaign"):
                 raise pytest.UsageError(f"a guarantee names {item.nodeid}, so it is no campaign")
+        yield  # -k and -m take cases away
         if hasattr(config, "workerinput"):
             items[:] = costly_first(items)
 

@@ -3,9 +3,11 @@
 import ast
 import json
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from tests.costs import costly_first
 from tests.house.sample_project import create_project, run_pytest
 from tests.tiers import HERE, has_quick_tests
 
@@ -83,6 +85,17 @@ def test_a_complete_run_begins_with_costly_files_and_can_record_costs(project):
     assert json.loads((project / "tests/costs.json").read_text()) == {"tests/test_it.py": 30}
     listed = (project / "build/test-costs.tsv").read_text()
     assert "\t30.00\ttests/test_it.py::test_long\n" in listed
+
+
+def test_files_with_processes_are_spread_among_those_that_compute(monkeypatch):
+    listed = {"real 1": 40, "real 2": 30, "real 3": 30, "pure 1": 20, "pure 2": 20}
+    monkeypatch.setattr("tests.costs.read_costs", lambda: listed)
+    items = [
+        SimpleNamespace(nodeid=file, get_closest_marker=lambda _, file=file: "real" in file)
+        for file in ("unlisted", *sorted(listed))
+    ]
+    order = [item.nodeid for item in costly_first(items)]
+    assert order == ["real 1", "pure 1", "real 2", "pure 2", "real 3", "unlisted"]
 
 
 CAMPAIGN = """
