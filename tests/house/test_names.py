@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-pytestmark = pytest.mark.long  # parsing every file
+pytestmark = pytest.mark.long  # reading every file
 EMPTY_WORDS = {"util", "utils", "helper", "helpers", "manager", "managers", "misc", "common"}
+SHORT_TEST_NAME = re.compile(r"def test_[^\W_]*_?[^\W_]*\b")
 MAP_ROW = re.compile(r"^ *(\w+/?(?:, \w+/?)*)  +\S", re.MULTILINE)
 
 
@@ -36,6 +37,8 @@ def test_no_class_is_called_a_manager_or_helper(sources: list[Any]) -> None:
 def test_every_module_opens_with_its_purpose(sources: list[Any]) -> None:
     silent = []
     for source in sources:
+        if source.text.startswith('"""'):
+            continue
         words = ast.get_docstring(source.tree)
         is_marker = PurePosixPath(source.path).name == "__init__.py" and not source.tree.body
         if words is None and not is_marker:
@@ -75,7 +78,7 @@ def test_every_test_is_named_by_a_sentence(sources: list[Any]) -> None:
     short = [
         f"{source.path}:{node.lineno} {node.name}"
         for source in sources
-        if source.path.startswith("tests/")
+        if source.path.startswith("tests/") and SHORT_TEST_NAME.search(source.text)
         for node in ast.walk(source.tree)
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
         and node.name.startswith("test_")
