@@ -65,9 +65,11 @@ def stored(names):
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_six_weeks_give_what_a_plain_loop_gives(release) -> None:
+@pytest.mark.parametrize("count", [10, pytest.param(42, marks=pytest.mark.campaign)])
+def test_nights_with_faults_give_what_a_plain_loop_gives(release, count) -> None:
     shops, luck, sales = release(), Random(1), {}
-    app, nights = shops.app, [date(2026, 2, 21) + n * DAY for n in range(42)]
+    # The last ten have a change of the clocks and the end of a month.
+    app, nights = shops.app, [date(2026, 2, 21) + n * DAY for n in range(42)][-count:]
     with Kit(app, start=(at(nights[0] - DAY, 8) - timedelta(minutes=15)).isoformat()) as kit:
 
         def until(moment):
@@ -79,7 +81,7 @@ def test_six_weeks_give_what_a_plain_loop_gives(release) -> None:
 
         kit.advance(minutes=20)  # the first hour of orders
         for number, night in enumerate(nights):
-            if number == 30:  # a release, whose jobs have other options
+            if number == count * 5 // 7:  # a release, whose jobs have other options
                 shops.parse = shops.parse.options(hard_limit=3600)
                 declare(shops)
             if luck.random() < 0.2:

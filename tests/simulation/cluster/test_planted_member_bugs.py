@@ -105,6 +105,7 @@ def test_a_cluster_made_by_a_majority_of_its_first_members_is_noticed(
     _notices(".", 20, _WIPES)
 
 
+@pytest.mark.campaign
 def test_a_removed_member_that_still_counts_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """The list goes into force when its entry is committed, not when it is appended."""
 

@@ -89,7 +89,7 @@ def test_jobs_with_contested_keys_do_not_get_stuck(seed: int) -> None:
     assert run_seed(seed).failure == ""
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_a_rerun_may_be_rejected_only_for_an_unfinished_child(monkeypatch):
     async def blames_parents(job_space, children, redone):
         return [old_children._ancestors_of(child)[0] for child in children]

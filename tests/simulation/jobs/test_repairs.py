@@ -21,6 +21,7 @@ from simulation.jobs import doctor_rules
 from simulation.jobs.combinations.operated_nights import run_operated
 from simulation.jobs.combinations.repairs import run_gated, run_repairs
 from tests.seeds import find_seed
+from tests.tiers import sampled
 
 pytestmark = pytest.mark.long
 _SEEDS = 600  # searched if the known seed of a mistake no longer finds it
@@ -93,7 +94,7 @@ def test_a_repair_that_repeats_or_hides_work_is_found(
     find_seed(range(100), lambda seed: finding in run_operated(seed).failure)
 
 
-@pytest.mark.parametrize("run", [run_repairs, run_gated, run_operated])
+@pytest.mark.parametrize("run", sampled([run_repairs, run_gated, run_operated]))
 @pytest.mark.parametrize(
     ("said", "finding"),
     [([], "is stuck"), ([warning(Subject("queue", "other"), "waits")], "all is done")],
@@ -192,7 +193,7 @@ MISTAKES: list[tuple[Plant, int, str]] = [
 ]
 
 
-@pytest.mark.parametrize(("plant", "known", "finding"), MISTAKES)
+@pytest.mark.parametrize(("plant", "known", "finding"), sampled(MISTAKES))
 def test_a_planted_mistake_is_found(
     monkeypatch: pytest.MonkeyPatch, plant: Plant, known: int, finding: str
 ) -> None:
