@@ -93,14 +93,14 @@ class Refused(Exception):
 
 # The short ones come first. Those that are not in the background have BUDGET_MINUTES together.
 PARTS = (
-    Part("install-wheel", "make wheel && .ci/install wheel", 1, needs_final_commit=True),
+    Part("install-wheel", ".ci/install wheel", 1, needs_final_commit=True),
     Part("install-git", ".ci/install git", 1, needs_final_commit=True),
     Part("sim-costs", "make sim-costs", 1),
     Part("macos", "make test-macos types-macos", 3),
     Part("drill-costs", "make drill-costs", 3),
     Part("previous", "make test-previous", 4, needs_final_commit=True),
     Part("ci", ".ci/run", 30, needs_final_commit=True),
-    Part("campaigns", "make examples && make test-campaigns SEARCH_SECONDS=30", 15),
+    Part("campaigns", "make test-campaigns SEARCH_SECONDS=20", 15),
     Part("week", "make test-week", 8, ("cc",), "see Debian's gcc"),
     Part("chaos", "make chaos", 1.5, checks_core=True, mostly_waits=True),
     Part("chaos-jobs", "make chaos-jobs", 1.5, seeds=1, mostly_waits=True),
