@@ -13,7 +13,7 @@ import typing
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from datetime import datetime
+from datetime import datetime, timedelta
 from decimal import Decimal
 from importlib.util import find_spec
 from typing import Any
@@ -28,6 +28,7 @@ from coord.workers.values.annotation_forms import UNIONS
 from coord.workers.values.former_classes import present_name
 from coord.workers.values.plain import MAPPINGS, from_plain, to_plain
 from coord.workers.values.pydantic_types import (
+    copy_containers,
     has_default_value,
     list_excluded_fields,
     missing_sentinel,
@@ -202,20 +203,25 @@ def in_zone(moment: datetime, zone_name: str) -> datetime:
     Unlike `astimezone`, this keeps a time that the zone skips, as when summer time begins.
     """
     zone = ZoneInfo(zone_name)
+    if moment.tzinfo is zone:
+        return moment
     for fold in (0, 1):
         local = moment.replace(tzinfo=zone, fold=fold)
-        if local.utcoffset() == moment.utcoffset():
+        # A stored offset is rounded to minutes, but the local mean times of the past had seconds.
+        if abs(local - moment) < timedelta(minutes=1):
             return local
     return moment.astimezone(zone)
 
 
-def _is_skipped(moment: datetime) -> bool:
-    """Tell whether the zone of an aware datetime skips its clock time."""
+def _needs_clock_time(moment: datetime) -> bool:
+    """Tell whether a datetime's zone skips its clock time, or its offset has seconds."""
     before, after = (
         datetime.combine(moment.date(), moment.timetz().replace(fold=fold)).utcoffset()
         for fold in (0, 1)
     )
-    return before is not None and after is not None and before < after
+    if before is None or after is None:
+        return False
+    return before < after or bool(before.seconds % 60 or after.seconds % 60)
 
 
 def split(value: Any, *, with_private: bool = True) -> tuple[Any, Any]:
@@ -271,7 +277,7 @@ class _Splitter:
                 is_plain = name == "list" and not any(shapes)
                 return tuple(plain for plain, _ in items), None if is_plain else (name, shapes)
         if zone := zone_name_of(value):
-            return to_plain(value), ("zone", zone, *[LEVEL_9] * _is_skipped(value))
+            return to_plain(value), ("zone", zone, *[LEVEL_9] * _needs_clock_time(value))
         if library := http_values.library_of(cls):
             return http_values.split(value), ("http", library)
         return to_plain(value), (qualified_name(cls), None)
@@ -371,13 +377,16 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = (), *, may_import: b
     if detail is None:
         return from_plain(plain, cls)
 
+    runs_code = LEVEL_9 in detail
+
     def read_fields() -> Attributes:
-        return {key: join_part(field, detail.get(key)) for key, field in plain.items()}
+        fields = copy_containers(plain) if runs_code else plain
+        return {key: join_part(field, detail.get(key)) for key, field in fields.items()}
 
     if hasattr(cls, "model_construct") and (names := model_details[1:]):
         cls = _specialize(cls, names, tuple(map(find, names)), likely)
     set_fields = set(model_details[0] if model_details else plain)
-    return restore_object(cls, read_fields, set_fields, runs_code=LEVEL_9 in detail)
+    return restore_object(cls, read_fields, set_fields, runs_code=runs_code)
 
 
 def _specialize(

@@ -46,7 +46,7 @@ from coord.workers.values.classes import in_zone, restore_all, restore_object
 from coord.workers.values.conversion import convert, instantiate
 from coord.workers.values.object_state import restore_attribute
 from coord.workers.values.plain import from_plain
-from coord.workers.values.pydantic_types import validator_of
+from coord.workers.values.pydantic_types import copy_containers, validator_of
 from coord.workers.values.rebuilding import select_changes
 
 UNREAD: Any = sentinel("UNREAD")
@@ -314,10 +314,13 @@ class _Builder:
     ) -> Any:
         """Return an object with the attributes that it was sent with."""
 
+        def copy_for_code(stored: Any) -> Any:
+            return copy_containers(stored) if sent.needs_constructor else stored
+
         def read_state() -> dict[str, Any]:
             return {
-                name: restore_attribute(stored, _hint_of(hint, name))
-                for name, stored in sent.state.items()
+                name: restore_attribute((copy_for_code(stored), shape), _hint_of(hint, name))
+                for name, (stored, shape) in sent.state.items()
             }
 
         try:
@@ -331,14 +334,14 @@ class _Builder:
             given = {*(names.get(key, key) for key in keys), *(state.keys() - names.values())}
             return restore_object(
                 cls,
-                lambda: self._read_fields(plain, cls, hint, node, read_state()),
+                lambda: self._read_fields(copy_for_code(plain), cls, hint, node, read_state()),
                 given - {*node.unset, *sent.unset},
                 runs_code=sent.needs_constructor,
             )
         attributes = self._read_fields(plain, cls, hint, node, state)
         if sent.needs_constructor and not issubclass(cls, msgspec.Struct | tuple):
             with suppress(msgspec.ValidationError):  # the object was valid when it was sent
-                instance = self._validate_object(plain, cls, hint, node)
+                instance = self._validate_object(copy_for_code(plain), cls, hint, node)
                 unstored = {*traits_of(cls).hidden} - state.keys()
                 for name, attribute in select_changes(instance, attributes).items():
                     if not (name in unstored and hasattr(instance, name)):

@@ -51,7 +51,7 @@ class Validator:
             msgspec.ValidationError: the value does not match; the message names the fields.
         """
         if self._calls_functions:  # they may edit their input, which is stored or read again
-            plain = _copy_containers(plain)
+            plain = copy_containers(plain)
         try:
             instance = self._adapter.validate_python(plain, **self._options)
             if "sqlmodel" in sys.modules:
@@ -83,10 +83,11 @@ class Validator:
         return self._adapter.json_schema()
 
 
-def _copy_containers(plain: Any) -> Any:
+def copy_containers(plain: Any) -> Any:
+    """Return a plain value with new lists and dicts, for code that may change them in place."""
     if type(plain) is dict:
-        return {key: _copy_containers(item) for key, item in plain.items()}
-    return list(map(_copy_containers, plain)) if type(plain) is list else plain
+        return {key: copy_containers(item) for key, item in plain.items()}
+    return list(map(copy_containers, plain)) if type(plain) is list else plain
 
 
 def _validate_tables(instance: Any, visited: dict[int, object]) -> None:

@@ -3,6 +3,7 @@
 import base64
 import random
 import re
+import threading
 import zlib
 from contextlib import suppress
 from dataclasses import dataclass
@@ -60,6 +61,23 @@ class Client(BaseModel):
         self._key = MARKER
 
 
+class Mail(BaseModel):
+    lines: list[str]
+    _key: str = ""
+
+    def model_post_init(self, context):
+        self.lines.append("Regards")
+
+
+@dataclass
+class Batch:
+    names: list
+
+    def __post_init__(self):
+        self.lock = threading.Lock()
+        self.names.append("last")
+
+
 class Login(BaseModel):
     password: str = Field("", exclude=True)
 
@@ -101,6 +119,22 @@ def test_private_attributes_fit_the_fields_that_were_sent(tmp_path, caplog, is_n
         got = received[way].anything["it"] if is_nested else received[way]
         assert (got.cents, got._label, got._key, got.token) == (500, "500 cents", MARKER, MARKER)
     assert [record.message for record in caplog.records if record.levelname != "INFO"] == []
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_code_that_creates_private_attributes_cannot_extend_a_field(tmp_path, is_nested):
+    mail = Mail(lines=["Hello"])
+    value = Envelope(anything={"it": mail}) if is_nested else mail
+    received = send_in_all_ways(type(value), value, tmp_path)
+    lines = {way: (got.anything["it"] if is_nested else got).lines for way, got in received.items()}
+    assert lines == {key: ["Hello", "Regards"] for key in WAYS}
+
+
+def test_code_that_creates_a_lock_cannot_extend_a_field(tmp_path):
+    ways = ("argument", "result", "schedule", "stage result")  # a journal cannot store a lock
+    received = send_in_all_ways(Batch, Batch(["first"]), tmp_path, ways=ways)
+    names = {way: received[way].names for way in ways}
+    assert names == {key: ["first", "last"] for key in ways}
 
 
 @pytest.mark.parametrize(

@@ -489,6 +489,7 @@ VALUES = {
     "generic recursive alias": (Nested[Decimal], [Decimal(1), [[Decimal(2)]]]),
     "datetime in a zone": (datetime, LESSON),
     "time that its zone skips": (datetime, LESSON.replace(month=3, day=30, fold=0)),
+    "time whose offset has seconds": (datetime, LESSON.replace(year=1890, fold=0)),
     "zones in a list": (list[datetime | None], [MOMENT, LESSON, None]),
     "zone with a validator": (pydantic.AwareDatetime, LESSON),
     "zones in a model": (
