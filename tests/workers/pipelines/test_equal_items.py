@@ -60,7 +60,7 @@ def generate(rng, depth, *, is_hashable=False):
             [Decimal("10.5"), Decimal("10.50"), Decimal("1.05E+1"), Decimal(7)],
             ["10.5", "10.50"],
             [0.0, -0.0, 1.5],
-            [NOON, NOON.astimezone(ZoneInfo("Asia/Tokyo")), NOON.replace(hour=1)],
+            [NOON, NOON.astimezone(ZoneInfo("Africa/Accra")), NOON.replace(hour=1)],
         ])  # fmt: skip
         return lambda: rng.choice(choices)
     make = generate(rng, depth - 1, is_hashable=is_hashable)
@@ -168,6 +168,16 @@ def test_only_unequal_items_run_again():
         first = {"amount": Decimal("10.50"), "nan": math.nan, "text": "1.10"}
         assert mailing.correct(kit, **first) == sorted(first)
         assert mailing.correct(kit, amount=Decimal("10.5"), text="1.1") == ["text"]
+
+
+def test_a_time_that_is_corrected_to_another_offset_runs_again():
+    mailing = Mailing(App())
+    in_tokyo = NOON.astimezone(ZoneInfo("Asia/Tokyo"))
+    with_offset = datetime.fromisoformat(in_tokyo.isoformat())  # as 0.12.0 has stored it
+    with Kit(mailing.app, start="2031-03-02T00:00:00") as kit:
+        mailing.deploy()
+        assert mailing.correct(kit, moved=NOON, same=with_offset) == ["moved", "same"]
+        assert mailing.correct(kit, moved=in_tokyo, same=in_tokyo) == ["moved"]
 
 
 def test_an_encrypted_constant_changes_only_with_its_value(monkeypatch):

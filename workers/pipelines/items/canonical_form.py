@@ -1,15 +1,15 @@
 """The form in which the arguments of items are compared. No I/O.
 
 Two values have the same canonical form exactly if they are equal, with three exceptions. NaN equals
-NaN. Classes do not count, so that a renamed class changes no item. Two times are equal if they
-are the same instant.
+NaN. Classes do not count, so that a renamed class changes no item. Two times must also have the
+same offset, because a job can use their date or their clock time.
 
 The form is derived from a plain value and its type note, and is never stored. It therefore applies
 to the records of every release.
 """
 
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import datetime
 from decimal import Decimal
 from typing import Any
 
@@ -63,5 +63,5 @@ def _of_scalar(plain: Any, class_name: str) -> object:
             return _NAN if Decimal(plain).is_nan() else Decimal(plain)
         if class_name == "datetime:datetime":
             moment = datetime.fromisoformat(plain)
-            return moment.astimezone(UTC) if moment.tzinfo else moment
+            return moment.replace(tzinfo=None), moment.utcoffset()
     return _NAN if plain != plain else plain
