@@ -28,6 +28,7 @@ lazy from coord.recipes import blocking
 lazy from coord.recipes.blobs import BlobStore
 lazy from coord.recipes.blocking_proxy import wrap
 lazy from coord.recipes.builds.builder import Builder
+lazy from coord.recipes.builds.copies import Copies
 lazy from coord.recipes.builds.targets import checked_target
 lazy from coord.recipes.builds.view import BuildView
 lazy from coord.workers.builds.attempt import BuildAttempt
@@ -194,6 +195,12 @@ class BuildJob[**P = ...](JobType[P, int | None]):
     ) -> BuildView:
         check_callback("load", load)
         if self.signature.parameters:  # builds that shared a path would use each other's copies
+            if Copies(Path(into).absolute()).folder.exists():  # its readers would get no updates
+                raise Misuse(
+                    f"build {self.name} has parameters after the folder, so into needs an entry for"
+                    f" each of their values, but {into} holds the result of a single build; choose"
+                    " another path, or remove those parameters"
+                )
             Path(into).mkdir(exist_ok=True)
             into = Path(into, build.file_name)
         target = checked_target(into).absolute()

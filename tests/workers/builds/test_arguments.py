@@ -417,3 +417,19 @@ def test_the_stored_form_stays(site):
         "local": local_name,
     }
     assert stored == json.loads(GOLDEN.read_text())
+
+
+def test_a_path_that_a_single_build_has_filled_is_refused(site):
+    """Its files would stay there, so their readers would never see another version."""
+
+    @site.app.build(blobs=site.blobs)
+    def single(ctx: Context, folder: Path) -> Path:
+        (folder / "file").write_text("old")
+        return folder
+
+    single.enqueue().result()
+    with single.follow(into=site.into) as view:
+        view.wait()
+    with pytest.raises(Misuse, match="holds the result of a single build"):
+        site.follow("acme")
+    assert os.listdir(site.into) == ["file"]
