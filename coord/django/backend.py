@@ -25,7 +25,6 @@ from django.db import connections, transaction
 from django.utils.module_loading import import_string, module_has_submodule
 
 from coord.client.config.credentials import Access
-from coord.config import address_fault
 from coord.django.commits import enqueue_at_commit, is_forbidden, on_commit, open_transaction
 from coord.django.databases import databases_of, mode_of, prepare_sqlite
 from coord.django.deferred_jobs import has_order
@@ -82,6 +81,7 @@ from coord.workers.outbox.outbox import Outbox, Pending
 from coord.workers.outbox.restrictions import check_and_encode_row
 from coord.workers.outbox.rows import decode_row
 from coord.workers.worker_registry import read_entry
+lazy from coord.config import address_fault
 
 QUEUE_CHARS_MAX = 41  # Django's ids have at most 63 characters, and ours 22 beside the queue
 _OF_APP = (

@@ -11,9 +11,9 @@ from coord.django.framework import is_task
 from coord.errors import Misuse
 from coord.workers.app.declarations import Periodic
 from coord.workers.functions.call import Call
-from coord.workers.schedules.checks import check_rule
-from coord.workers.schedules.schedule import When, rule_of
-from coord.workers.schedules.settings import checked_settings
+lazy from coord.workers.schedules.checks import check_rule
+lazy from coord.workers.schedules.schedule import When, rule_of
+lazy from coord.workers.schedules.settings import checked_settings
 
 _OWN = ("task", "when", "args", "kwargs", "zone")
 

@@ -29,10 +29,10 @@ from coord.django.worker_checks import (
     run_system_checks,
 )
 from coord.errors import Misuse, Refused
+from coord.process.loaded_modules import list_module_names
 from coord.workers.app.app import App
 from coord.workers.app.django_setup import BuildOperation
 from coord.workers.declarations.releases import digest_of
-from coord.workers.declarations.store import ManifestStore
 from coord.workers.errors import BadArguments
 from coord.workers.functions.arguments import Signature
 from coord.workers.functions.call import Call, by_name
@@ -42,9 +42,10 @@ from coord.workers.functions.runnable import Runnable
 from coord.workers.functions.task_arguments import PACKED
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fleet.functions import Parameters
-from coord.workers.pipelines.spec import Pipeline
-from coord.workers.reconcile.kind import Definition
-from coord.workers.schedules.schedule import Schedule, When
+lazy from coord.workers.declarations.store import ManifestStore
+lazy from coord.workers.pipelines.spec import Pipeline
+lazy from coord.workers.reconcile.kind import Definition
+lazy from coord.workers.schedules.schedule import Schedule, When
 
 
 @attrs.frozen
@@ -137,8 +138,9 @@ class TaskApp(App):
     def _find_task_aliases(self) -> None:
         """Accept each path under which a loaded module has a task; it may have moved from there."""
         task_classes = tuple(framework.base.Task for framework in frameworks())
-        modules = [item for item in list(sys.modules.items()) if type(item[1]) is ModuleType]
-        for module_name, module in modules:
+        for module_name in list_module_names():
+            if type(module := sys.modules.get(module_name)) is not ModuleType:
+                continue
             for attribute, value in list(vars(module).items()):
                 # `isinstance` would evaluate lazy objects.
                 if issubclass(type(value), task_classes) and job_name_of(value) in self._tasks:

@@ -115,11 +115,11 @@ def main(arguments: list[str]) -> None:
     if not logging.getLogger().handlers:
         handler = JobLogHandler(logs.fields, logs.write, as_json=logs.as_json)
         logging.basicConfig(level=logging.INFO, handlers=[handler])
+    relay = describe_relays(functions)  # before the hooks, which a relay does not run
     if inheritance:
         _continue_in_forks(channel, streams, inheritance)
     inherited_bytes = rss_bytes() if inheritance else 0
     channel.on_store_request = DeclarationWriter(functions, channel).start
-    relay = describe_relays(functions)  # before the hooks, which a relay does not run
     hooks = () if "--no-hooks" in arguments else functions.hooks
     with closing(ReusedLoop()) as loop, _enter_process_hooks(hooks, loop, channel):
         if memory_limit:

@@ -24,13 +24,13 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.errors import Misuse
-from coord.recipes.lock import Lock
 from coord.recipes.mirror import read_all
 from coord.workers.declarations.owners import Owner, decode_owner
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.worker_registry import read_live_workers, read_worker_functions
+lazy from coord.recipes.lock import Lock
 
 STARTING_MS = 30_000
 _LOCK_TTL_MS = 10_000

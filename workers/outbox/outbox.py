@@ -68,10 +68,10 @@ from coord.workers.outbox.rows import (
     short_hash,
 )
 from coord.workers.outbox.transactions import Transaction, transaction_of
-from coord.workers.pipelines.spec import Pipeline
-from coord.workers.schedules.schedule import When
-from coord.workers.schedules.setting_types import ScheduleSettings
 lazy from coord.workers.app import operations
+lazy from coord.workers.pipelines.spec import Pipeline
+lazy from coord.workers.schedules.schedule import When
+lazy from coord.workers.schedules.setting_types import ScheduleSettings
 
 DJANGO_REPORTS = f"{TABLE}@django:"
 """How the `report_name` of Django's default outbox begins."""
