@@ -20,7 +20,7 @@ from types import ModuleType
 
 from coord.process.installed_files import is_installed_file
 from coord.process.lazy_imports import lazy_target, resolve_global
-from coord.process.loaded_modules import list_module_names
+from coord.process.loaded_modules import list_lazy_names, list_module_names
 
 _STANDARD_LIBRARY = sysconfig.get_path("stdlib") + os.sep
 
@@ -104,7 +104,7 @@ class OwnModules:
                         partial(resolve_global, vars(module), name),
                     )
         # `lazy import package.module` binds only the package, so no variable shows the module.
-        for target in filter(self.__contains__, sorted(sys.lazy_modules)):
+        for target in filter(self.__contains__, list_lazy_names()):
             yield (target, ""), partial(_import_dotted_name, target)
 
     def _find_package(self, name: str) -> ModuleSpec | None:
