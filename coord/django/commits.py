@@ -114,7 +114,7 @@ def apply_at_commit(
     row = OperationRow(row_id, _LATEST_US, operation)
 
     async def apply(earlier_id: str) -> None:
-        if earlier_id and not await _wait_for_relay(app, earlier_id):
+        if earlier_id and not await wait_for_relay(app, earlier_id):
             log.warning(
                 "%s no longer waits for the outbox row %s of its transaction; see `coord outbox "
                 "status`",
@@ -140,7 +140,7 @@ def apply_at_commit(
     on_commit(app, committed, using)
 
 
-async def _wait_for_relay(app: App, row_id: str) -> bool:
+async def wait_for_relay(app: App, row_id: str) -> bool:
     """Wait until a row has been applied; return False after RELAY_WAIT_MS."""
     store = await app.store()
     if await applied_rows(store, [row_id]):  # this raises during an outage, which must not count

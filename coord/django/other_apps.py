@@ -20,6 +20,7 @@ from django.db import DatabaseError, connections, transaction
 from coord.django.commits import open_transaction
 from coord.django.databases import databases_of, mode_of
 from coord.django.deferred_jobs import choose_database, defer, defer_to_commit, follows_rows
+from coord.django.shortcut import wait_for_left_signals
 from coord.django.sync_thread import call_on_sync_thread
 from coord.workers.app.app import App
 from coord.workers.app.django_setup import BuildOperation
@@ -53,8 +54,10 @@ def enqueue_with_transaction(app: App, calls: Sequence[Call[Any]]) -> list[Async
 
 def defer_operation(app: App, build: BuildOperation) -> str:
     """Attach an operation to the open transaction, and return its row's ID; "" without one."""
-    route = _choose_route(app, ())
-    return "" if route is None else defer_to_commit(app, build, *route)
+    if route := _choose_route(app, ()):
+        return defer_to_commit(app, build, *route)
+    wait_for_left_signals(app)
+    return ""
 
 
 async def _check_cluster(app: App) -> None:

@@ -9,7 +9,8 @@ has a unique key or an order key. The later rows of its transaction then follow 
 During an outage, only the first request in each process waits for the cluster.
 
 A call that a restricted outbox refuses is made after the commit. It first waits up to 10 s for the
-relay to enqueue the earlier jobs of its transaction.
+relay to enqueue the earlier jobs of its transaction. A start or a signal outside a transaction
+waits as long for a signal that its own connection has left to the relay.
 """
 
 import asyncio
@@ -24,7 +25,7 @@ from weakref import WeakKeyDictionary
 from attrs import frozen
 from django.db import connections, transaction
 
-from coord.django.commits import on_commit, open_transaction
+from coord.django.commits import is_forbidden, on_commit, open_transaction, wait_for_relay
 from coord.errors import CoordError, ErrorCode
 from coord.workers.app.app import App
 from coord.workers.jobs.job import JobId
@@ -44,6 +45,7 @@ from coord.workers.outbox.rows import (
     is_applied,
     short_hash,
 )
+lazy from coord.workers.app.operations import SignalJob, SignalOrStart
 
 SHORTCUT_S = 0.25  # the longest that a request waits for the cluster
 PAUSE_S = 10.0  # after a failure, all rows are left to the relay for so long
@@ -97,6 +99,21 @@ def pop_last_left_row(app: App, using: str, transaction_id: str) -> str:
     connection = connections[using]
     is_same = _left_to_relay.get(connection) == (app, transaction_id)
     return _last_left_ids.pop(connection, "") if is_same else ""
+
+
+def wait_for_left_signals(app: App) -> None:
+    """Keep an immediate call from overtaking the signals that this thread has committed."""
+    for connection in connections.all(initialized_only=True):
+        left_app, row_id = _left_signals.get(connection, (None, ""))
+        if left_app is not app or is_forbidden(connection.alias):
+            continue
+        # The table is asked first, because the row's receipt may have expired since.
+        is_waiting = _select(connection.alias, Table().read(1), [row_id])
+        if is_waiting and not app.wait(wait_for_relay(app, row_id)):
+            log.warning(
+                "later signals can overtake the outbox row %s; see `coord outbox status`", row_id
+            )
+        del _left_signals[connection]
 
 
 @frozen
@@ -161,6 +178,9 @@ class _Batch:
         if any(row.id not in outcomes for row in in_order):
             _left_to_relay[connection] = app, in_order[-1].transaction
             _last_left_ids[connection] = in_order[-1].id
+        for row in in_order:
+            if row.id not in outcomes and _signals_job(row):
+                _left_signals[connection] = app, row.id
         return outcomes
 
     def _find_earlier_rows(self, rows: Sequence[AnyRow]) -> list[str]:
@@ -172,6 +192,10 @@ class _Batch:
         values = [last.time_us, short_hash(self._app.places.space), *self.ids, last.transaction]
         query = Table().related(len(self.ids), len(keys))
         return [row_id for (row_id,) in _select(self._using, query, [*values, *keys])]
+
+
+def _signals_job(row: AnyRow) -> bool:
+    return isinstance(row, OperationRow) and isinstance(row.operation, SignalJob | SignalOrStart)
 
 
 async def _apply(store: JobStore, committed: _Committed) -> dict[str, Outcome]:
@@ -259,4 +283,5 @@ _batches: WeakKeyDictionary[Any, _Batch] = WeakKeyDictionary()
 _left_to_relay: WeakKeyDictionary[Any, tuple[App, str]] = WeakKeyDictionary()
 """For each connection, the last transaction that had a row which only the relay could apply."""
 _last_left_ids: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
+_left_signals: WeakKeyDictionary[Any, tuple[App, str]] = WeakKeyDictionary()
 _breakers: WeakKeyDictionary[App, _Breaker] = WeakKeyDictionary()

@@ -14,6 +14,7 @@ from coord.django.deferred_jobs import choose_database, defer, defer_to_commit
 from coord.django.framework import frameworks
 from coord.django.options import job_name_of, needs_packing
 from coord.django.schedules import declared_schedules, periodic_of
+from coord.django.shortcut import wait_for_left_signals
 from coord.django.signatures import (
     TaskSignature,
     arguments_for_keys,
@@ -201,8 +202,10 @@ class TaskApp(App):
         return await call_on_sync_thread(self._enqueue_with_transaction, calls)
 
     def _defer(self, build: BuildOperation) -> str:
-        using = choose_database(self._mode, self._databases, ())
-        return "" if using is None else defer_to_commit(self, build, self._mode, using)
+        if using := choose_database(self._mode, self._databases, ()):
+            return defer_to_commit(self, build, self._mode, using)
+        wait_for_left_signals(self)
+        return ""
 
     def _prepare_for_worker(self) -> None:
         if not os.environ.pop(CHECKED, ""):

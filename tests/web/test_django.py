@@ -25,7 +25,7 @@ def test_a_task_is_a_job_like_any_other(manage, tmp_path):
 
 def test_starts_and_signals_follow_transactions(manage, tmp_path):
     manage("test", "shop.operation_cases")
-    assert "Ran 20 tests" in (tmp_path / "log").read_text()
+    assert "Ran 24 tests" in (tmp_path / "log").read_text()
 
 
 def test_a_data_migration_can_enqueue_and_an_earlier_enqueue_names_the_remedy(start, tmp_path):

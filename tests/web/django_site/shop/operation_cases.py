@@ -50,6 +50,15 @@ class Outboxed(TransactionTestCase):
             job.signal("note", "second")
         assert job.result() == ["first", "second"]
 
+    def test_a_signal_after_the_block_follows_those_within_it(self):
+        job = self.fulfil.enqueue(1)
+        ordered = self.app.job(name="ordered", order="rows")(lambda: None)
+        with transaction.atomic():
+            ordered.enqueue()  # the rest of the transaction is left to the relay
+            job.signal("note", "first")
+        job.signal("note", "second")
+        assert job.result() == ["first", "second"]
+
     def test_pipelines_gates_and_schedules_get_only_committed_signals(self):
         self.app.gates.set(Gate("held", Signal("open"), queue="default"))
         self.app.schedule("yearly", "0 3 1 7 *", self.pipeline(Signal("go")))
