@@ -24,7 +24,6 @@ from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
-from tests.tiers import sampled
 from tests.violations import guaranteed
 from tests.waiting import TIMEOUT_S
 from tests.workers.flows.both import Shop, do
@@ -401,7 +400,7 @@ async def tasks_killed_at_random(seed: int) -> None:
     assert len({name for name, _ in shop.effects}) == 13, (seed, Counter(shop.effects))
 
 
-_MANY_SEEDS = sampled([range(n, 1_000, 20) for n in range(20)], pytest.mark.long)
+_MANY_SEEDS = [pytest.param(range(n, 1_000, 20), marks=pytest.mark.campaign) for n in range(20)]
 
 
 @pytest.mark.parametrize("seeds", [range(5), *_MANY_SEEDS])

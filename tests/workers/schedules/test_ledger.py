@@ -19,7 +19,6 @@ from coord.workers.schedules.scheduler import starting
 from coord.workers.schedules.scheduler.ledger_rows import record_step
 from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.ledger import ROWS_MAX, Fate, with_row
-from tests.tiers import sampled
 from tests.workers.pipelines.sales import doctor
 
 pytestmark = pytest.mark.quick
@@ -165,7 +164,9 @@ def run_history(seed, monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("batch", sampled(range(50)))
+@pytest.mark.parametrize(
+    "batch", [0, *(pytest.param(batch, marks=pytest.mark.campaign) for batch in range(1, 50))]
+)
 def test_all_views_agree_with_what_the_jobs_received(batch, monkeypatch):
     for seed in range(batch * 20, batch * 20 + 20):
         run_history(seed, monkeypatch)
