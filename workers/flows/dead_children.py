@@ -6,24 +6,21 @@ function has already handled is not retried, because later records depend on tha
 A parent that has made a durable call since its child's failure, such as a refund, does not continue
 by itself after the child's retry. It needs `coord job retry` too. Either way, the time limit of its
 wait starts again. The retry of an undone parent's child is refused, unless another function awaits
-it through its unique key, or only its undos remain.
+it through its unique key, or only its undos remain. For a cancelled parent, see `queries.restarts`.
 """
 
 from coord.client import ops
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
-from coord.recipes.parts.paging import Pages
 from coord.workers.flows.records import ENDINGS, UNDOING, decode_record, find_unhandled_outcomes
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.durable import DEAD_OUTCOME, RECORDS, FlowKeys
+from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.jobs.queries.business_keys import build_replay_txn
-from coord.workers.jobs.queries.restarts import build_retry_note_ops
+from coord.workers.jobs.queries.restarts import build_retry_note_ops, read_dead_children
 from coord.workers.steward.chore import Tenure, commit_txns
-
-PAGE_CHILDREN = 256
 
 
 async def retry_children(tenure: Tenure, job_space: JobSpace, parent: JobId) -> None:
@@ -35,7 +32,7 @@ async def retry_children(tenure: Tenure, job_space: JobSpace, parent: JobId) -> 
     client = tenure.client
     places = tenure.places
     keys = FlowKeys(tenure.places, parent)
-    if not (children := await _read_dead_children(tenure, keys)):
+    if not (children := await read_dead_children(client, keys)):
         return
     prefix = keys.prefix + RECORDS.encode()
     stored, revision = await read_all(client, prefix, prefix=True)
@@ -69,9 +66,3 @@ async def retry_children(tenure: Tenure, job_space: JobSpace, parent: JobId) -> 
         await commit_txns(
             tenure, [PendingTxn(guards, (*retry_txn.ops, *delete_outcome_ops, *retry_note_ops))]
         )
-
-
-async def _read_dead_children(tenure: Tenure, keys: FlowKeys) -> list[JobId]:
-    pages = Pages(tenure.client, keys.children, limit=PAGE_CHILDREN, value_prefix=DEAD_OUTCOME)
-    child_keys = [kv.key async for page in pages for kv in page.kvs]
-    return [JobId.parse(key.rpartition(b"/")[2].decode()) for key in child_keys]

@@ -79,6 +79,7 @@ from coord.workers.jobs.lifecycle.durable import (
 from coord.workers.jobs.operations.ownership import give_up_child
 from coord.workers.jobs.operations.purge import newest_first
 from coord.workers.jobs.queries.lookup import find_all, find_at
+from coord.workers.jobs.queries.restarts import note_abandoned_children
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.run_info import inherit_run, note_steps, run_of
 from coord.workers.jobs.states import ENDED, State
@@ -770,7 +771,9 @@ class Recorder:
                     stopping.append((str(job), b""))
 
         jobs: set[JobId] = set()
+        has_children = False
         async for page in Pages(self._client, keys.children, limit=PAGE_KEYS, keys_only=True):
+            has_children |= bool(page.kvs)
             names = [kv.key.decode().rpartition("/") for kv in page.kvs]
             jobs.update(JobId.parse(job) for place, _, job in names if place.endswith("/open"))
         if shared := set(map(JobId.parse, request.shared)):
@@ -782,6 +785,8 @@ class Recorder:
             cancellations = map(cancel, ordered_jobs[start : start + JOBS_AT_ONCE])
             for error in filter(None, await asyncio.gather(*cancellations, return_exceptions=True)):
                 raise error
+        if has_children and not stopping:
+            await note_abandoned_children(self._store.job_space, keys, request.spared)
         return Answer(0, tuple(stopping))
 
 

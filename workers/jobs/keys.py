@@ -60,6 +60,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/@partition/Q/        the jobs of a queue by partition; see `partition_records`
     group/@spawned/            the members of families, and fan-outs; see `families.index`
     group/@restart/PERIOD/ID/REV   a job or pipeline was restarted        value: Restart
+    group/@restart/PERIOD/@abandoned/ID   a function has given up dead children   value: a revision
     flow/ID/record/NAME        a call of a durable function               value: Record
     flow/ID/note/NAME/N/CHILD  a job that such a call has enqueued, until the call is recorded
     flow/ID/act/SEQ            what a user has done to the job            value: UserAction

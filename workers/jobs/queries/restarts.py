@@ -4,8 +4,13 @@ A child of a durable function lists its ancestors in `origins`. The transaction 
 ancestor also writes a note, and children that were enqueued before the note count as replaced.
 Notes must survive journals and pipelines, as dead jobs do. They are stored by period, and each new
 note deletes the periods before the previous one.
+
+A function that is cancelled or undone while it has dead children writes a note of another kind.
+These children are *abandoned* once it can no longer restart: nobody needs their work, and a retry
+would do it after the undos.
 """
 
+import math
 from collections.abc import Iterable
 from itertools import pairwise
 
@@ -15,18 +20,23 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.paging import Pages, read_keys
-from coord.workers.jobs.calls.order import order_limit
+from coord.workers.jobs.calls.order import is_in_fan_out, order_limit
 from coord.workers.jobs.fields.names import PIPELINE_GROUPS
 from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import DAY_MS, Job, JobId, enqueued_revision
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.durable import DEAD, FlowKeys, is_undone, job_under
+from coord.workers.jobs.lifecycle.durable import DEAD, DEAD_OUTCOME, FlowKeys, is_undone, job_under
 from coord.workers.jobs.queries.lookup import find, range_replies
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.states import State
 
 PERIOD_MS = 400 * DAY_MS
 PAGE_NOTES = 1_000
+PAGE_CHILDREN = 256
+ABANDONED_LEVEL = 9
+ABANDONED = "@abandoned"  # takes the place of the owner in a key, so readers of restarts skip it
 
 
 class Restart(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -40,12 +50,39 @@ def build_restart_note_ops(
     job_space: JobSpace, owner: str, revision: int, restart: Restart
 ) -> list[TxnOp]:
     """Return the operations that note the restart of a job or pipeline, read at a revision."""
+    return _build_note_ops(job_space, f"{owner}/{revision:016x}", msgspec.json.encode(restart))
+
+
+async def note_abandoned_children(
+    job_space: JobSpace, keys: FlowKeys, spared: Iterable[str]
+) -> None:
+    """Note that a function which stops its children also gives up the dead ones.
+
+    The note holds a single revision, so it cannot cover a child that is newer than a spared one.
+    """
+    first_spared = min(map(_enqueue_revision_of, spared), default=math.inf)
+    dead = map(_enqueue_revision_of, await read_dead_children(job_space.client, keys))
+    last = max((revision for revision in dead if revision < first_spared), default=0)
+    if last and await job_space.levels.is_reached(ABANDONED_LEVEL):
+        note_ops = _build_note_ops(job_space, f"{ABANDONED}/{keys.id}", b"%d" % last)
+        with if_permitted():
+            await job_space.client.txn(success=note_ops)
+
+
+async def read_dead_children(client: JobClient, keys: FlowKeys) -> list[JobId]:
+    """Return the dead children whose outcomes a function keeps."""
+    pages = Pages(client, keys.children, limit=PAGE_CHILDREN, value_prefix=DEAD_OUTCOME)
+    child_keys = [kv.key async for page in pages for kv in page.kvs]
+    return [JobId.parse(key.rpartition(b"/")[2].decode()) for key in child_keys]
+
+
+def _build_note_ops(job_space: JobSpace, name: str, value: bytes) -> list[TxnOp]:
     period = job_space.timer.now_unix_ms() // PERIOD_MS
-    key = _period_prefix(job_space, period) + f"{owner}/{revision:016x}".encode()
+    key = _period_prefix(job_space, period) + name.encode()
     delete_old_notes = ops.delete(
         job_space.places.restarts, range_end=_period_prefix(job_space, period - 1)
     )
-    return [delete_old_notes, ops.put(key, msgspec.json.encode(restart))]
+    return [delete_old_notes, ops.put(key, value)]
 
 
 async def build_retry_note_ops(
@@ -95,15 +132,19 @@ async def why_replaced(job_space: JobSpace, job_id: JobId, job: Job) -> str:
 
 
 async def are_replaced(job_space: JobSpace, dead: Iterable[JobStatus]) -> bool:
-    """Tell whether restarts of their ancestors have certainly replaced all these dead jobs."""
+    """Tell whether their ancestors have certainly replaced or abandoned all these dead jobs."""
     notes: dict[str, list[KeyValue]] = {}
+    abandonments: dict[JobId, int] = {}
     for status in dead:
         job = status.job
         # Through a unique key, the job may also stand for the new child. Through an order key, it
-        # may be blocking that child.
-        if not job or job.unique or order_limit(job):
+        # may be blocking that child, unless the key is only the window of a fan-out.
+        if not job or job.unique or (order_limit(job) and not is_in_fan_out(job)):
             return False
-        if not await _find_restarted_ancestor(job_space, status.id, job, notes):
+        if not (
+            await _find_restarted_ancestor(job_space, status.id, job, notes)
+            or await _find_abandoning_ancestor(job_space, status, abandonments)
+        ):
             return False
     return True
 
@@ -131,11 +172,8 @@ async def _find_restarted_ancestor(
 
 async def _read_notes(job_space: JobSpace, owner: str) -> list[KeyValue]:
     """Read the restart notes of a job or pipeline; [] if the user may not read them."""
-    current = job_space.timer.now_unix_ms() // PERIOD_MS
-    periods = (current - 1, current, current + 1)  # another clock may be ahead
     reads = [
-        ops.get(_period_prefix(job_space, period) + f"{owner}/".encode(), prefix=True)
-        for period in periods
+        ops.get(prefix + f"{owner}/".encode(), prefix=True) for prefix in _list_periods(job_space)
     ]
     with if_permitted():
         return [*reply.kvs for reply in range_replies(await job_space.client.txn(success=reads))]
@@ -167,7 +205,7 @@ def _enqueue_revision_of(job_id: str) -> int:
 
 
 async def why_undone(job_space: JobSpace, status: JobStatus) -> str:
-    """Explain why a retry of an undone ancestor would repeat a dead job's work; else "".
+    """Explain why an ancestor that was undone or cancelled rules out a dead job's retry; else "".
 
     A job that has died after the undoing began is not meant, such as a mail about the failure.
     """
@@ -191,7 +229,49 @@ async def why_undone(job_space: JobSpace, status: JobStatus) -> str:
                     f"its ancestor {ancestor} was undone, and gets new child jobs when it "
                     f"restarts; use `coord job retry {ancestor}` instead"
                 )
+    if ended := await _find_abandoning_ancestor(job_space, status, {}):
+        return f"its ancestor {ended} was cancelled or undone, and no longer needs it"
     return ""
+
+
+async def _find_abandoning_ancestor(
+    job_space: JobSpace, status: JobStatus, abandonments: dict[JobId, int]
+) -> JobId | None:
+    """Return the function that has given up a dead job, or its dead parent; None if none has.
+
+    `abandonments` is a cache for `_read_abandonment`.
+    """
+    with if_permitted():
+        # Other callers may have joined a job through its unique key.
+        while (job := status.job) and job.has_parent and job.origins and not job.unique:
+            keys = FlowKeys(job_space.places, status.id)
+            if job.is_durable and await _has_pending_undos(job_space, keys):
+                return None
+            parent = JobId.parse(job.origins[-1])
+            if parent not in abandonments:
+                abandonments[parent] = await _read_abandonment(job_space, parent)
+            if _enqueue_revision_of(status.id) <= abandonments[parent]:
+                return parent
+            parent_status = await find(job_space, parent)
+            if parent_status is None or parent_status.state is not State.DEAD:
+                return None
+            status = parent_status
+    return None
+
+
+async def _read_abandonment(job_space: JobSpace, parent: JobId) -> int:
+    """Return the revision up to which a function has permanently given up its children; else 0."""
+    name = f"{ABANDONED}/{parent}".encode()
+    kvs = await read_keys(job_space.client, [prefix + name for prefix in _list_periods(job_space)])
+    revision = max((int(kv.value) for kv in kvs if kv), default=0)
+    if revision and (status := await find(job_space, parent)) and status.job is not None:
+        return 0  # it was redone, or can be retried
+    return revision
+
+
+async def _has_pending_undos(job_space: JobSpace, keys: FlowKeys) -> bool:
+    (undoing,) = await read_keys(job_space.client, [keys.undoing])
+    return undoing is not None and not is_undone(undoing.value)
 
 
 async def _is_awaited(job_space: JobSpace, job_id: JobId) -> bool:
@@ -209,6 +289,12 @@ async def _is_awaited(job_space: JobSpace, job_id: JobId) -> bool:
         if not any(await read_keys(job_space.client, [keys.undoing, keys.history])):
             return True
     return False
+
+
+def _list_periods(job_space: JobSpace) -> list[bytes]:
+    """Return the prefixes of the periods that can have notes. Another clock may be ahead."""
+    current = job_space.timer.now_unix_ms() // PERIOD_MS
+    return [_period_prefix(job_space, period) for period in (current - 1, current, current + 1)]
 
 
 def _period_prefix(job_space: JobSpace, number: int) -> bytes:
