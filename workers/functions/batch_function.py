@@ -10,7 +10,7 @@ import inspect
 import operator
 import types
 import typing
-from collections.abc import Callable, Coroutine, Generator, Sequence
+from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
 from functools import reduce
 from typing import Any, NoReturn, Protocol, overload
 
@@ -18,6 +18,7 @@ from attrs import frozen
 
 from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
+from coord.workers.errors import BadArguments
 from coord.workers.functions.arguments import Signature
 from coord.workers.functions.context import Context, Running, part_of
 from coord.workers.functions.function import JobType
@@ -261,6 +262,17 @@ class _ItemSignature(Signature):
     def __init__(self, name: str, item: Callable[..., object], outcomes: Hints) -> None:
         super().__init__(name, item)
         self._check_outcomes = outcomes
+        self._item = item
+
+    def bind(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, object]:
+        """Like `Signature.bind`, with a hint for a caller who passes a finished item."""
+        try:
+            return super().bind(args, kwargs)
+        except BadArguments as error:
+            if args and type(args[0]) is self._item:
+                hint = f"pass the fields of {type(args[0]).__name__} instead of an instance"
+                raise BadArguments(f"{error.args[0]}; {hint}") from None
+            raise
 
     @property
     def returns(self) -> Any:

@@ -581,3 +581,19 @@ def test_a_backlog_under_a_rate_runs_in_full_calls_at_the_full_rate():
         app.enqueue_many(insert.call(number) for number in range(80))
         kit.advance(seconds=7)
         assert sizes == [10] * 8
+
+
+@pytest.mark.parametrize("is_keyword_only", [False, True])
+def test_a_caller_who_passes_an_item_is_told_to_pass_its_fields(is_keyword_only):
+    app = App()
+
+    @dataclass(kw_only=is_keyword_only)
+    class Scan:
+        document: int
+        page: int
+
+    @app.batch(Scan, size=2, wait="1s")
+    def read(scans: list[Scan]) -> None: ...
+
+    with pytest.raises(BadArguments, match="pass the fields of Scan instead of an instance"):
+        read.call(Scan(document=1, page=2))
