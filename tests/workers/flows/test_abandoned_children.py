@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from coord import Refused
 from coord.workers import App, Cancelled, Flow, Kit, State, Unique
 from coord.workers.doctor.run_health import are_repaired
 from coord.workers.jobs.errors import NotReplayable
@@ -160,3 +161,10 @@ def test_only_a_function_with_dead_children_leaves_a_note(service):
     key, value = json.loads(GOLDEN.read_text())["abandoned_children"]
     assert note.key.decode() == key.format(parent=parent.id)
     assert note.value.decode() == value.format(revision=enqueued_revision(page.id.item.encode()))
+
+
+def test_a_request_to_continue_dead_children_says_how_to_retry_them(service):
+    parent = service.start("a")
+    assert parent.descendants().failed == 1
+    with pytest.raises(Refused, match="retry the dead ones with `coord errors --retry`"):
+        parent.continue_descendants(failed=True)

@@ -112,6 +112,11 @@ async def find_resumable(
     if branch is not None and branch.ancestors:
         raise Refused(f"job {status.id} was started by job {root}; continue that job instead")
     counts = await count_spawned(job_space, status)
+    if counts is None and await count_descendants(job_space, status):
+        raise Refused(
+            f"job {status.id} is a durable function, whose children cannot be continued; retry "
+            "the dead ones with `coord errors --retry` or `coord job retry`"
+        )
     if branch is None or counts is None:
         raise Refused(
             f"job {status.id} has spawned no jobs, or did so while a worker of 0.12.0 was running"
