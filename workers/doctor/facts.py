@@ -85,7 +85,7 @@ class QueueFacts:
         served_by: live workers that serve it and are not stopping.
         oldest: the job that is claimed next; None if none is ready.
         dead: the first of its dead jobs.
-        is_repaired: whether other runs have done the work of all its dead jobs.
+        is_repaired: whether the work of all its dead jobs was redone or is no longer needed.
         replay_risk: why replaying all its dead jobs could restore old data; "" if it cannot.
         last_dead_unix_ms: when its latest dead job failed; 0 if unknown.
         failed_push_unix_ms: the scheduled time of that job if it is a push; otherwise None.

@@ -351,7 +351,9 @@ def _check_dead_jobs(
         return
     if queue.is_repaired:
         yield note(
-            about, f"{_format_jobs_are(dead_count)} dead, but the work has since been run again"
+            about,
+            f"{_format_jobs_are(dead_count)} dead, but the work has since been run again, or is "
+            "no longer needed",
         )
         return
     end_times = (status.ending.ended_unix_ms for status in queue.dead if status.ending)

@@ -339,7 +339,7 @@ async def _read_failed_pipelines(job_space: JobSpace) -> tuple[tuple[str, Run], 
 
 
 async def are_repaired(job_space: JobSpace, dead: Sequence[JobStatus]) -> bool:
-    """Tell whether all the dead jobs were superseded, replaced, or redone by another run."""
+    """Tell whether all the dead jobs were superseded, replaced, abandoned or redone."""
     protected = [status for status in dead if status.job and status.job.latest_wins]
     superseded = {status.id for status in await superseded_among(job_space, protected)}
     dead = [status for status in dead if status.id not in superseded]
