@@ -265,7 +265,10 @@ class Places:
         return self.uniques + unique.encode() + b"/"
 
     def unique_request(self, unique: str) -> bytes:
-        """Return the key by which an overdue job asks the next holder of a unique key to wait."""
+        """Return the key by which a job asks the next holder of a unique key to wait.
+
+        Its value is the delay in milliseconds, as decimal digits.
+        """
         return self.uniques + unique.encode() + b".request"
 
     @property

@@ -35,7 +35,6 @@ PAGE_ENTRIES = 256
 TRIES_MAX = 3  # in a row for one key; then the others have their turn
 STUCK_PAUSE_MS = 100  # if no spawn could be carried out
 CANCEL_PAUSE_MS = 1_000  # if all wait for holders to stop, which an undo can make long
-REQUEST_DELAY_MS = 30_000  # covers several checks of the job that has requested the key
 
 log = EventLog("steward")
 
@@ -169,11 +168,12 @@ async def _enqueue_next_spawn(
 
 
 async def _delay_if_requested(job_space: JobSpace, new_job: NewJob) -> NewJob:
-    """Delay a spawn so that an overdue job can borrow its key; see `scheduled_keys`."""
+    """Delay a spawn so that a waiting job can borrow its key; see `scheduled_keys`."""
     job = new_job.job
-    if not (await job_space.client.get(job_space.places.unique_request(job.unique))).kvs:
+    requests = (await job_space.client.get(job_space.places.unique_request(job.unique))).kvs
+    if not (requests and requests[0].value.isdigit()):
         return new_job
-    due_unix_ms = max(job.due_unix_ms, job_space.timer.now_unix_ms() + REQUEST_DELAY_MS)
+    due_unix_ms = max(job.due_unix_ms, job_space.timer.now_unix_ms() + int(requests[0].value))
     return replace(new_job, job=replace(job, due_unix_ms=due_unix_ms))
 
 

@@ -113,6 +113,11 @@ def test_a_debounced_job_can_be_replaced_while_a_worker_has_taken_its_left_entry
     assert run_seed(732033).failure == ""
 
 
+@pytest.mark.long
+def test_a_spawn_is_delayed_only_briefly_for_a_stage_that_has_just_begun_to_wait() -> None:
+    assert run_seed(89971722).failure == ""
+
+
 def test_only_features_that_have_acted_are_counted(outcomes) -> None:
     drawn = acted = 0
     for seed, outcome in outcomes.items():

@@ -11,7 +11,8 @@ and stores the key in the job as `_declared_key`. Below format level 9, it only 
 
 The job of a stage borrows the key from a holder that is waiting, because that wait may be long, or
 for the pipeline itself. The holder gets the header LENT_KEY, and waits in turn. If the holder is
-under way, the job leaves a request, for which the steward delays the next spawn.
+under way, the job leaves a request, for which the steward delays the next spawn until the job
+has had time to check the key again.
 
 The job of a schedule borrows only from a newer holder, and only after PATIENCE_MS, in which a chain
 of spawns usually ends. So its every lasting wait is for an older job, and no cycle lasts.
@@ -71,7 +72,8 @@ from coord.workers.worker.session_context import SessionContext
 RECHECK_MS_MIN = 100
 RECHECK_MS_MAX = 10_000
 PATIENCE_MS = 3_600_000
-REQUEST_TTL_MS = 3 * RECHECK_MS_MAX
+REQUEST_CHECKS = 3  # how many checks of the key the delay of the next spawn covers
+REQUEST_TTL_MS = REQUEST_CHECKS * RECHECK_MS_MAX
 
 
 def may_need_key(context: SessionContext, job: Job) -> bool:
@@ -119,10 +121,13 @@ async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | N
 
 def _choose_recheck_time(context: SessionContext, job: Job) -> int:
     """Return when a job checks a taken key again, in Unix ms."""
-    now_unix_ms = context.timer.now_unix_ms()
+    return context.timer.now_unix_ms() + _choose_pause_ms(context, job)
+
+
+def _choose_pause_ms(context: SessionContext, job: Job) -> int:
     # A tenth of its wait so far: a key that is held briefly then delays it only briefly.
-    pause_ms = (now_unix_ms - job.created_unix_ms) // 10
-    return now_unix_ms + min(max(pause_ms, RECHECK_MS_MIN), RECHECK_MS_MAX)
+    pause_ms = (context.timer.now_unix_ms() - job.created_unix_ms) // 10
+    return min(max(pause_ms, RECHECK_MS_MIN), RECHECK_MS_MAX)
 
 
 def _choose_limits(context: SessionContext, job: Job, unique: str) -> tuple[str, ...]:
@@ -174,7 +179,8 @@ async def _ask_to_borrow(
 
     async def leave_request() -> None:
         lease = await job_space.leases.lease_for(REQUEST_TTL_MS)
-        await context.client.txn(success=[ops.put(request_key, lease=lease)])
+        delay_ms = REQUEST_CHECKS * _choose_pause_ms(context, held.job)
+        await context.client.txn(success=[ops.put(request_key, str(delay_ms), lease=lease)])
 
     with if_permitted(), suppress(Misuse):  # a job of the maximum size has no room for the header
         holder = await find(job_space, holder_id)

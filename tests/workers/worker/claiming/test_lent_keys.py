@@ -89,6 +89,27 @@ def test_a_stage_runs_before_an_older_holder_that_is_waiting(wait, policy):
     assert not poller.has_overlapped
 
 
+def test_a_brief_wait_of_a_stage_delays_the_next_spawn_only_briefly():
+    app = App()
+    calls = []
+
+    @app.job(unique=Unique(key="sales", policy="keep"))
+    def poll(flow: Flow, caller: str) -> None:
+        flow.step(calls.append, caller)
+        if caller == "first":
+            flow.sleep(2)
+            flow.spawn(poll.call("second"))
+
+    builder = PipelineBuilder("nightly")
+    builder.stage(poll)("nightly")
+    with Kit(app, check_flows=False) as kit:
+        poll.enqueue("first")
+        kit.run()
+        app.pipelines.start(builder.build())
+        kit.advance(seconds=4)
+    assert calls == ["first", "nightly", "second"]
+
+
 def test_a_chain_of_durable_functions_lets_the_job_run():
     app = App()
     calls = []
