@@ -52,8 +52,13 @@ class OtherRun:
         """Tell whether it may have run a stage of `run`, also under another name."""
         if self.stages is None:
             return not (self.outcome and self.outcome._versions.unchanged_at)
-        names = [stage] if stage in self.stages else self.stages.keys() - run.stages.keys()
-        return any(self.stages[name].has_started for name in names)
+        return bool(self.list_possible_names(stage, run))
+
+    def list_possible_names(self, stage: str, run: Run) -> list[str]:
+        """Return its started stages that may be a stage of `run`; none if they are unknown."""
+        stages = self.stages or {}
+        names = [stage] if stage in stages else stages.keys() - run.stages.keys()
+        return [name for name in names if stages[name].has_started]
 
 
 @frozen

@@ -111,6 +111,37 @@ def test_again_and_a_new_stage_name_repeat_no_item(shop):
     assert (shop.state, len(shop.contexts), len(shop.totals)) == ("done", 2, 3)
 
 
+@pytest.mark.parametrize("days", [0, 10])  # after ten days, the earlier pipelines are deleted
+def test_a_renamed_stage_runs_the_new_items_of_a_correction(shop, days):
+    for name, payee in (("transfer", "opera"), ("settle", "folk")):
+        shop.kit.advance(days=days)
+        shop.release(name, item_key=BY_PAYEE)
+        shop.pay(**shop.statement, **{payee: 300})
+        assert shop.state == "done"
+    assert shop.payments == [("jazz", 100), ("rock", 200), ("opera", 300), ("folk", 300)]
+
+
+def test_a_stage_that_had_nothing_to_do_under_its_former_name_runs_new_items(shop):
+    shop.release("transfer", item_key=BY_PAYEE)
+    shop.pay(rock=200, jazz=100)
+    shop.release("settle", item_key=BY_PAYEE)
+    shop.pay(jazz=100, rock=200, opera=300)
+    assert (shop.state, shop.payments[2:]) == ("done", [("opera", 300)])
+
+
+def test_a_stage_with_another_name_and_function_pays_nobody_by_itself(shop):
+    @shop.app.job(name="transfer")
+    def transfer(ctx: Context, share: Share) -> None:
+        shop.bank[ctx.key] = share.payee, share.amount
+
+    night = PipelineBuilder("payouts")
+    shares = night.stage(shop.app.job_type("shares"), gate=all_done("uploads", 1))()
+    night.stage(transfer, gate=FINANCE, item_key=BY_PAYEE)(shares.each())
+    shop.app.schedules.edit("payouts", pipeline=night.build())
+    shop.pay(jazz=100, rock=200, opera=300)
+    assert (shop.state, len(shop.payments)) == ("failed", 2)
+
+
 def test_a_stage_with_one_job_runs_only_if_its_arguments_have_changed():
     with Payouts(item_key=BY_PAYEE, total_key="total") as shop:
         for amount in (1, 1, 2):

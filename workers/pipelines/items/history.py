@@ -4,10 +4,10 @@ from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.item_records import INCOMPLETE, records_prefix
+from coord.workers.jobs.lifecycle.item_records import INCOMPLETE, decode_record, records_prefix
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.pipelines.data_flow import REACTING
-from coord.workers.pipelines.other_runs import OtherRuns
+from coord.workers.pipelines.other_runs import OtherRun, OtherRuns
 from coord.workers.pipelines.run import Run, StageHistory
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.timetable.intervals import read_fired
@@ -55,11 +55,15 @@ async def read_history(
     is_refused = refuses_keys(pipeline, run, stage, others)
     if not (stage.item_key or earlier):
         return StageHistory(refuses_keys=is_refused), []
+    same_work = {other.pipeline: other for other in others.same_work}
     unrecorded = []
     for earlier_id in earlier:
         prefix = records_prefix(places, run.info, earlier_id, stage.name)
         first_kv = only(await job_space.client.get(prefix, prefix=True, limit=1))
-        if first_kv is None or first_kv.value == INCOMPLETE:
+        if first_kv is None and stage.item_key and earlier_id in same_work:
+            if not await _has_former_records(job_space, run, stage, same_work[earlier_id]):
+                unrecorded.append(earlier_id)
+        elif first_kv is None or first_kv.value == INCOMPLETE:
             unrecorded.append(earlier_id)
     marker = records_prefix(places, run.info, pipeline, stage.name)
     is_shared = bool(stage.item_key) and await _is_shared_with_other_time(
@@ -72,6 +76,44 @@ async def read_history(
     )
     is_incomplete = is_shared or pipeline in unrecorded
     return history, [ops.put(marker, INCOMPLETE if is_incomplete else b"")]
+
+
+async def _has_former_records(job_space: JobSpace, run: Run, stage: Stage, other: OtherRun) -> bool:
+    """Tell whether another run has recorded all items of a stage under a former name.
+
+    As in `comparison`, a former stage is recognised by the function in its records. One that had no
+    jobs has no such records, so it counts only if no other stage can have been this one.
+    """
+    assert run.info is not None
+    if run.is_partial:  # its other stages are unknown, so no name is known to be a former one
+        return False
+    functions = {call.name for call in stage.calls}
+    prefix = records_prefix(job_space.places, run.info) + f"{other.pipeline}/".encode()
+    start = prefix
+    end = ops.prefix_end(prefix)
+    is_recognised = False
+    empty_stages = set()
+    # The marker of a stage sorts before its records, so two keys describe it.
+    while kvs := (await job_space.client.get(start, range_end=end, limit=2)).kvs:
+        name = kvs[0].key.removeprefix(prefix).partition(b"/")[0].decode()
+        marker = records_prefix(job_space.places, run.info, other.pipeline, name)
+        start = ops.prefix_end(marker)
+        record_kv = next((kv for kv in kvs if marker < kv.key < start), None)
+        is_complete = kvs[0].value != INCOMPLETE
+        if record_kv is None and is_complete:
+            empty_stages.add(name)
+        if (
+            record_kv
+            and name not in run.stages
+            and decode_record(record_kv.value).name in functions
+        ):
+            if not is_complete:
+                return False
+            is_recognised = True
+    names = other.list_possible_names(stage.name, run)
+    if stage.name in names:  # it ran under this name, and recorded nothing
+        return False
+    return is_recognised or (bool(names) and empty_stages.issuperset(names))
 
 
 async def _is_shared_with_other_time(job_space: JobSpace, info: RunInfo, others: OtherRuns) -> bool:
