@@ -14,7 +14,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from coord.workers import App, Context, Limit
+from coord.workers import App, Context, Limit, Unique
 
 app = App()
 app.declare_limit("provider", Limit(rate=500, period="1s"))
@@ -39,7 +39,10 @@ def push(
         audience: Who gets it.
         link: The page that a tap opens.
     """
-    ctx.spawn(send.call(device, text, link) for device in devices_of(audience))
+    # With this key, a corrected text goes only to the phones that a stopped run has missed.
+    key = Unique(key="{device}", per_run=True) if ctx.has_run else None
+    to_phone = send.options(unique=key)
+    ctx.spawn(to_phone.call(device, text, link) for device in devices_of(audience))
 
 
 @app.job(queue="push", limits=["provider"], expires_after="2h", total_limit="10m")

@@ -398,3 +398,27 @@ def test_an_undo_warns_only_of_the_single_pushes_that_it_comes_too_late_for(kit,
     kit.advance(days=1)
     kit.schedules.undo_action(done.id)
     assert caplog.messages == ["schedule lost: its rule has no future due times"]
+
+
+def test_the_example_sends_a_corrected_text_only_to_the_rest(capsys):
+    app = runpy.run_path(str(EXAMPLE / "pushes.py"))["app"]
+    with Kit(app, start=START) as kit:
+        app.schedule("tea", "1 0 * * *", app.job_type("push").call("old"))
+        kit.fail_next("send", ConnectionError(), times=2)
+        kit.advance(seconds=60.5)
+        app.schedules.stop_runs("tea")
+        app.schedules.edit("tea", args={"text": "new"})
+        app.schedules.correct_run("tea")
+        kit.advance(minutes=1)
+    sent = sorted(line.split()[1:3] for line in capsys.readouterr().out.splitlines())
+    assert sent == [["everyone-0:", "new"], ["everyone-1:", "new"], ["everyone-2:", "old"]]
+
+
+def test_the_example_merges_no_pushes_outside_a_schedule(capsys):
+    app = runpy.run_path(str(EXAMPLE / "pushes.py"))["app"]
+    with Kit(app, start=START) as kit:
+        kit.fail_next("send", ConnectionError(), times=3)
+        for text in ("one", "two"):
+            app.job_type("push").enqueue(text)
+        kit.advance(minutes=1)
+    assert len(capsys.readouterr().out.splitlines()) == 6
