@@ -35,6 +35,7 @@ Schedules and pipelines:
 
 Jobs:
   superseded_jobs  dead jobs whose retry would overwrite newer data
+  blocked_keys     the order keys that dead jobs block
   dead_functions   the dead jobs of each function, for alerts
   failed_pushes    dead jobs that are resent from the calendar instead of being retried
   flow_findings    durable functions that need attention

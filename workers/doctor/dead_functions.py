@@ -71,6 +71,7 @@ async def _read_function(job_space: JobSpace, queue: QueueFacts, name: str) -> Q
         queue,
         view=evolve(queue.view, counts={**queue.view.counts, State.DEAD: count}),
         dead=dead,
+        blocked_keys=tuple(key for key in queue.blocked_keys if key.dead_job.name == name),
         is_repaired=is_repaired,
         last_dead_unix_ms=last_dead_unix_ms,
         failed_push_unix_ms=push_unix_ms,

@@ -16,6 +16,7 @@ from coord.recipes.mirror import read_all
 from coord.workers.builds.reports import Builds, read_builds
 from coord.workers.doctor.acknowledgements import Acknowledgement, read_acknowledgements
 from coord.workers.doctor.backlog import Backlog
+from coord.workers.doctor.blocked_keys import BlockedKey, read_blocked_keys
 from coord.workers.doctor.celery_backlogs import read_celery_backlogs
 from coord.workers.doctor.disk_usage import find_disk_usage
 from coord.workers.doctor.failed_pushes import read_push_time
@@ -86,6 +87,7 @@ class QueueFacts:
         oldest: the job that is claimed next; None if none is ready.
         dead: the first of its dead jobs.
         is_repaired: whether the work of all its dead jobs was redone or is no longer needed.
+        blocked_keys: the order keys that these jobs block.
         replay_risk: why replaying all its dead jobs could restore old data; "" if it cannot.
         last_dead_unix_ms: when its latest dead job failed; 0 if unknown.
         failed_push_unix_ms: the scheduled time of that job if it is a push; otherwise None.
@@ -105,6 +107,7 @@ class QueueFacts:
     by_function: Mapping[str, QueueFacts] = field(factory=dict)
     dead_groups: tuple[ErrorGroup, ...] = ()
     latest_dead: tuple[JobStatus, ...] = ()
+    blocked_keys: tuple[BlockedKey, ...] = ()
 
     @property
     def causes(self) -> Counter[str]:
@@ -423,7 +426,11 @@ async def _read_queue_facts(
             page = await store.list(view.name, State.DEAD, after=page.after)
         risk = "" if is_repaired else await replay_risk(store, view.name)
         queue = evolve(
-            build_facts(view), dead=first_page.jobs, is_repaired=is_repaired, replay_risk=risk
+            build_facts(view),
+            dead=first_page.jobs,
+            is_repaired=is_repaired,
+            replay_risk=risk,
+            blocked_keys=await read_blocked_keys(store.job_space, first_page.jobs),
         )
         return await _add_last_dead(store.job_space, queue, error_groups[view.name])
 

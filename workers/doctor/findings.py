@@ -377,6 +377,14 @@ def _check_dead_jobs(
         ]
     )
     text = f"{_format_jobs_are(dead_count)} dead ({names})"
+    if queue.blocked_keys:
+        at_least = "at least " * (dead_count > len(queue.dead))  # only a sample was checked
+        blocked = _format_jobs_are(sum(key.jobs for key in queue.blocked_keys))
+        text += f", and {at_least}{blocked} blocked by an order key until a retry or a deletion"
+        lines += [
+            f"order key {key.key} is blocked by {key.dead_job.id}"
+            for key in queue.blocked_keys[:CAUSES_LISTED]
+        ]
     remedy = see("errors")
     if queue.replay_risk:
         text += f"; {queue.replay_risk}. Delete superseded jobs, because a retry could overwrite"
