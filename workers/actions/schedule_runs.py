@@ -31,8 +31,8 @@ from coord.workers.schedules.bulk_actions.occurrence_actions import (
     OccurrenceAction,
     OccurrenceResult,
 )
+from coord.workers.schedules.edits.repeated_sends import describe_repeat, read_repeated_runs
 from coord.workers.schedules.manual_runs.continuations import (
-    describe_repeat,
     find_outdated_version,
     why_not_correctable,
 )
@@ -237,6 +237,13 @@ async def plan_continue(store: ScheduleStore, name: str, run_id: str, kind: Resu
         for run in await store.runs(name)
         if run.number > fired.number and run.progress
     ][-RUNS_SHOWN:]
+    if any(
+        run.number == fired.number for run, _ in await read_repeated_runs(store.job_space, schedule)
+    ):
+        warnings.append(
+            "An edit has scheduled this run again for all recipients, so those among these jobs "
+            "get a second message then. To prevent that, skip the next run."
+        )
     if original := await find_outdated_version(store.job_space, name, fired):
         effects.append(f"The run {describe_sending(original)}.")
         if why := await why_not_correctable(store.job_space, name, fired.job_id):

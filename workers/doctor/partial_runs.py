@@ -13,7 +13,12 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import INCOMPLETE, due_text, local_time
 from coord.workers.overview.values import Overview
 from coord.workers.schedules.checks import decode_schedule
+from coord.workers.schedules.edits.repeated_sends import find_rescheduled_run
 from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.manual_runs.continuations import (
+    find_outdated_version,
+    why_not_correctable,
+)
 from coord.workers.schedules.scheduler.spawned_jobs import find_repetition
 from coord.workers.timetable.intervals import PAGE_RUNS, read_fired
 
@@ -44,12 +49,21 @@ async def _describe_run(job_space: JobSpace, name: str, number: int) -> Finding 
         return None
     fired = fired_runs[0]
     counts = await count_family(job_space, run_key(name, number, fired.firing.due_unix_ms))
-    if counts is None:
+    if counts is None or (counts.stopped and await find_rescheduled_run(job_space, name, fired)):
         return None
     due = due_text(local_time(fired.firing.due_unix_ms, schedule.rule.zone))
     summary = f"the run of {due} {'was stopped' if counts.stopped else 'has partly failed'}"
     option = "" if counts.stopped else " --failed" if counts.failed else " --interrupted"
-    remedy = fix(f"schedule continue {name} --run {fired.job_id}{option}")
+    if await find_outdated_version(job_space, name, fired) is None:
+        remedy = fix(f"schedule continue {name} --run {fired.job_id}{option}")
+    elif await why_not_correctable(job_space, name, fired.job_id):
+        remedy = (
+            "the schedule was corrected since",
+            f"to send the old text: coord schedule continue {name} --run {fired.job_id}{option} "
+            "--force",
+        )
+    else:
+        remedy = fix(f"schedule continue {name} --run {fired.job_id} --corrected")
     finding = warning(
         Subject("schedule", name), f"{summary}: {counts}", counts.error, remedy=remedy
     )

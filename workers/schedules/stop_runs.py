@@ -103,7 +103,8 @@ async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, 
     progresses = await read_progress(job_space, [*spawning_runs])
     for name, progress in zip(spawning_runs.values(), progresses, strict=True):
         if progress is not None:
-            counts = StoppedRuns(done=progress.done, stopped=progress.stopped)
+            ending = progress.waiting + progress.interrupted
+            counts = StoppedRuns(ending=ending, done=progress.done, stopped=progress.stopped)
             stopped[name] = stopped.get(name, StoppedRuns()) + counts
     return stopped
 

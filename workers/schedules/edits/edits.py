@@ -14,6 +14,7 @@ settings, or only future days of the calendar, does not affect those times.
 import logging
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
+from itertools import starmap
 
 import msgspec
 from attrs import evolve, field, frozen
@@ -53,6 +54,7 @@ from coord.workers.schedules.edits.history import (
 )
 from coord.workers.schedules.edits.long_waits import find_long_wait_warnings
 from coord.workers.schedules.edits.occurrence_status import read_series
+from coord.workers.schedules.edits.repeated_sends import describe_repeat, find_repeated_runs
 from coord.workers.schedules.edits.send_once import sends_once_by_default
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.rescheduling import Rescheduled, changes_times, reschedule
@@ -291,7 +293,9 @@ class EditContext:
             return Rescheduled(new)
         job_space = self.job_space
         series = await read_series(job_space, old, state)
-        return reschedule(series, new, next_period=next_period)
+        effect = reschedule(series, new, next_period=next_period)
+        runs = await find_repeated_runs(job_space, series, effect.schedule, effect.records)
+        return evolve(effect, warnings=(*effect.warnings, *starmap(describe_repeat, runs)))
 
     async def denied(self, names: Sequence[str]) -> set[str]:
         """Return the names of the schedules that a role limited to some schedules may not edit.

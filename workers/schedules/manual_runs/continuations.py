@@ -7,13 +7,13 @@ also waits at most an hour for a chain in which each job spawns the next.
 from collections.abc import Sequence
 
 from coord.errors import Refused
-from coord.workers.jobs.families.counts import RunProgress
 from coord.workers.jobs.families.index import ResumeKind
 from coord.workers.jobs.job import enqueued_revision
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import due_text
 from coord.workers.schedules.edits.history import last_schedule, read_history
+from coord.workers.schedules.edits.repeated_sends import find_rescheduled_run
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.scheduler.requested_runs import request_stop
@@ -35,6 +35,7 @@ async def continue_run(
     fired, _ = await find_resumable_run(job_space, name, run_id, kind)
     if not force:
         await _check_not_corrected(job_space, name, fired, kind)
+        await _check_not_rescheduled(job_space, name, fired, kind)
     with if_permitted():
         await resume_spawned_jobs(job_space, name, fired, kind)
         return fired.job_id
@@ -86,6 +87,22 @@ async def _check_not_corrected(
     )
 
 
+async def _check_not_rescheduled(
+    job_space: JobSpace, name: str, fired: Fired, kind: ResumeKind
+) -> None:
+    """Raise Refused if a stopped run was given a new time, and has run again at that time.
+
+    Failed jobs can still be retried, because a job that sets its own next `at` also keeps its
+    occurrence, although each of its runs does other work.
+    """
+    if kind == "stopped" and (later := await find_rescheduled_run(job_space, name, fired)):
+        raise Refused(
+            f"run {fired.job_id} of {name} was repeated at a new time as {later.job_id}, so its "
+            "stopped jobs would repeat that work; nothing was started. To start them anyway, use "
+            f"`coord schedule continue {name} --run {fired.job_id} --force` (force=True)"
+        )
+
+
 async def find_missing_kinds(
     job_space: JobSpace, name: str, run: RunRecord
 ) -> Sequence[ResumeKind]:
@@ -99,16 +116,9 @@ async def find_missing_kinds(
     if kinds := [kind for kind in kinds if run.progress and getattr(run.progress, kind)]:
         fired, _ = await find_resumable_run(job_space, name, run.id, kinds[0])
         await _check_not_corrected(job_space, name, fired, kinds[0])
+        await _check_not_rescheduled(job_space, name, fired, kinds[0])
         return kinds
     raise Refused(
         f"the run of {due_text(run.due)} has no stopped or failed jobs: {run.progress}. To repeat "
         f"its interrupted jobs, use `coord schedule continue {name} --run {run.id} --interrupted`"
-    )
-
-
-def describe_repeat(run: RunRecord, progress: RunProgress) -> str:
-    """Return a warning that a new run repeats what the spawned jobs of a run have done."""
-    return (
-        f"{progress.done:,} of the {progress.total:,} jobs of the run of {due_text(run.due)} are "
-        "already done, and a new run sends to their recipients a second time"
     )

@@ -41,9 +41,9 @@ from coord.workers.schedules.edits.occurrence_status import (
     read_series,
     read_status,
 )
+from coord.workers.schedules.edits.repeated_sends import describe_repeat
 from coord.workers.schedules.manual_runs.continuations import (
     continue_run,
-    describe_repeat,
     find_missing_kinds,
 )
 from coord.workers.schedules.manual_runs.covered_holes import CoveredHoles

@@ -41,6 +41,7 @@ _EFFECT_TEXTS: dict[Effect, str] = {
     "dropped": "{before} is dropped",
 }
 _OVERDUE_TEXT = "the occurrence of {before} is overdue; it runs as soon as it can, not at {slot}"
+_PAUSED_REPEAT_TEXT = _EFFECT_TEXTS["repeated"] + " if the pause has ended by then"
 _MIN_STEP_MS_BY_PERIOD = {
     "year": 365 * DAY_MS,
     "month": 28 * DAY_MS,
@@ -134,6 +135,7 @@ class _Comparison:
         records: list[Occurrence] = []
         changes: list[OccurrenceChange] = []
         added_slots: list[int] = []
+        repeats: list[OccurrenceChange] = []
         for occurrence, slot in paired:
             if occurrence is None or not self._series.exists(occurrence.due_unix_ms):
                 if slot and slot > self._now and self._is_free(slot):
@@ -144,6 +146,8 @@ class _Comparison:
                 records.append(record)
             if effect := self._classify_effect(occurrence, record):
                 changes.append(self._describe_change(record, effect))
+                if _is_repeat(record, effect):
+                    repeats.append(changes[-1])
         if added_slots:
             identities = Identities(
                 [*self._series.edits, Edit("set", None, occurrences=(*records,))]
@@ -159,7 +163,7 @@ class _Comparison:
             for old_occurrence, slot in paired
             if slot
         )
-        if not has_new_date and any(change.effect == "repeated" for change in changes):
+        if not has_new_date and repeats:
             step = step_ms(self._new_schedule.rule, self._now)
             repeats_in = next(
                 (
@@ -171,7 +175,11 @@ class _Comparison:
             )
         warnings: tuple[str, ...] = ()
         if not has_new_date:
-            warnings = (*self._change_warnings(changes), *self._spacing_warnings(paired, changes))
+            warnings = (
+                *(change.text for change in repeats),
+                *self._change_warnings(changes),
+                *self._spacing_warnings(paired, changes),
+            )
         return Rescheduled(self._new_schedule, tuple(records), tuple(changes), warnings, repeats_in)
 
     def _is_free(self, slot: int) -> bool:
@@ -258,7 +266,10 @@ class _Comparison:
         before = record.ran_unix_ms if effect == "not_repeated" else record.was_unix_ms
         after = record.due_unix_ms
         is_overdue = effect == "not_repeated" and self._series.is_undecided(before)
-        text = (_OVERDUE_TEXT if is_overdue else _EFFECT_TEXTS[effect]).format(
+        template = _OVERDUE_TEXT if is_overdue else _EFFECT_TEXTS[effect]
+        if effect == "paused" and _is_repeat(record, effect):
+            template = _PAUSED_REPEAT_TEXT
+        text = template.format(
             before=iso(before, self._old_rule.zone),
             after=iso(after, self._new_schedule.rule.zone),
             slot=iso(record.slot_unix_ms, self._new_schedule.rule.zone),
@@ -268,15 +279,13 @@ class _Comparison:
         )
 
     def _change_warnings(self, changes: Sequence[OccurrenceChange]) -> Iterator[str]:
-        """Yield warnings about repeated or missed runs, and about changed skips and pauses."""
+        """Yield warnings about missed runs, and about changed skips and pauses."""
         old_rule = self._old_rule
         new_rule = self._new_schedule.rule
         # A time before the creation of a schedule was never meant to run.
         created_unix_ms = self._series.edits[0].at_unix_ms if self._series.edits else 0
         for change in changes:
-            if change.effect == "repeated" or (
-                change.effect == "passed" and change.after_unix_ms > created_unix_ms
-            ):
+            if change.effect == "passed" and change.after_unix_ms > created_unix_ms:
                 yield change.text
             elif change.effect == "dropped" and gaps.is_skipped(old_rule, change.before_unix_ms):
                 skip_time = iso(change.before_unix_ms, old_rule.zone)
@@ -336,6 +345,11 @@ class _Comparison:
             is_suppressed = change.effect == "not_repeated" and change.before_unix_ms == last_run
             if is_suppressed and slot and is_much_later(self._old_rule, last_run, new_rule, slot):
                 yield change.text
+
+
+def _is_repeat(record: Occurrence, effect: Effect) -> bool:
+    """Tell whether an edit schedules an occurrence that has run again, even into a pause."""
+    return effect in ("repeated", "paused") and 0 < record.ran_unix_ms == record.was_unix_ms
 
 
 def _placement(record: Occurrence) -> tuple[int, int, str]:

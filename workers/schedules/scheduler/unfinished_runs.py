@@ -25,7 +25,7 @@ from coord.recipes.parts.paging import read_page
 from coord.workers.errors import PipelineEnded, UnknownJob, UnknownPipeline
 from coord.workers.jobs.calls.order import job_in_line
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.families.membership import parse_run_key, run_key
+from coord.workers.jobs.families.membership import is_run_key, parse_run_key, run_key
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
@@ -63,6 +63,12 @@ def runs_up_to(number: int) -> int:
     return -1 - number
 
 
+class _SpawnedId(JobId):
+    """The ID of a job that the `progress` of its run counts."""
+
+    __slots__ = ()
+
+
 class StoppedRuns(msgspec.Struct, frozen=True):
     """The result of stopping the runs of a schedule.
 
@@ -86,7 +92,7 @@ class StoppedRuns(msgspec.Struct, frozen=True):
     def warning(self) -> str:
         """A warning about work that was already running or done; "" if there was none."""
         subject = "1 run was" if self.ending == 1 else f"{self.ending} runs were"
-        if self.stopped:
+        if self.stopped or self.done:
             subject = "1 job was" if self.ending == 1 else f"{self.ending} jobs were"
         ending = f"{subject} asked to end, but may have had an effect already"
         counts = (
@@ -223,7 +229,10 @@ def _run_reference(status: JobStatus) -> tuple[str, int, str] | None:
         return None  # a repair needs the work that it has finished, or its undos
     run = run_of(job)
     stage = stage_of(job.group)
-    return (run.schedule, run.number, stage[0] if stage else status.id) if run else None
+    job_id = (
+        _SpawnedId(status.id.queue, status.id.item) if is_run_key(job._spawned_in) else status.id
+    )
+    return (run.schedule, run.number, stage[0] if stage else job_id) if run else None
 
 
 def _is_of_wanted_schedule(wanted: Wanted, status: JobStatus) -> bool:
@@ -268,7 +277,11 @@ async def stop_one(job_space: JobSpace, run_id: str, reason: str) -> StoppedRuns
         return StoppedRuns()
     if (state := await cancel_run(job_space, run_id, reason)) is State.DEAD:
         state = await cancel_dead(job_space, JobId.parse(run_id), reason)
-    return StoppedRuns(cancelled=1) if state is State.CANCELLED else StoppedRuns(ending=1)
+    if state is State.CANCELLED:
+        return StoppedRuns(cancelled=1)
+    # A worker may have finished a spawned job meanwhile, or put it aside without starting it.
+    # `stop_runs` therefore takes all counts of these jobs from one reading of the run's progress.
+    return StoppedRuns(ending=0 if isinstance(run_id, _SpawnedId) else 1)
 
 
 async def cancel_run(job_space: JobSpace, run_id: str, reason: str) -> State | None:

@@ -322,7 +322,8 @@ class ScheduleRuns(ScheduleReads):
             failed: retry only its failed jobs instead. A stopped run then stays stopped.
             interrupted: likewise, repeat only the jobs that were cancelled while they ran. They
                 may have had their effect already.
-            force: continue even if the schedule's function, arguments or parameters have changed.
+            force: continue even if the schedule's function, arguments or parameters have changed,
+                or if the run was repeated at a new time.
             by: who decides it; by default, the user of the cluster.
 
         Returns:

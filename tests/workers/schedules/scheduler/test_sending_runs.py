@@ -1,6 +1,7 @@
 """A run has succeeded only when its spawned jobs have; it is continued or corrected until then."""
 
 from collections import Counter
+from datetime import datetime
 from pathlib import Path
 
 import msgspec
@@ -15,16 +16,21 @@ from coord.workers import (
     LifecycleEvent,
     Limit,
     NoRetry,
+    Once,
     PipelineBuilder,
     RunDone,
+    ScheduleStore,
     Unique,
 )
+from coord.workers.actions.schedule_runs import plan_continue
 from coord.workers.child import spawned_jobs
+from coord.workers.console.schedule_plans import plan_changes
 from coord.workers.doctor.problems import ProblemStore
 from coord.workers.jobs.families import membership
 from coord.workers.jobs.job import decode_job, decode_outcome, encode_job, encode_outcome
 from coord.workers.jobs.operations import fan_outs
 from coord.workers.jobs.run_info import RunOutcome, run_of
+from coord.workers.schedules.scheduler import unfinished_runs
 from coord.workers.schedules.scheduler.deadlines import DeadlineChore
 from coord.workers.steward.sending_runs import SendingRunChore
 
@@ -348,3 +354,98 @@ def test_the_stored_forms_of_level_9_keep_their_meaning():
     outcomes = [msgspec.json.decode(line, type=RunOutcome) for line in run_outcomes]
     assert [each.state for each in outcomes] == ["sending", "stopped", "partly_failed", "sending"]
     assert outcomes[-1]._job_ended_unix_ms == DUE_UNIX_MS
+
+
+REPEAT_WARNING = "2 of the 6 jobs of the run of 2026-03-01 09:00 UTC are already done"
+
+
+def stop_a_single_push(shop, kit):
+    shop.app.schedule("promo", datetime.fromisoformat(f"{DAY}T09:00Z"), shop.push.call("old"))
+    kit.advance(seconds=2.5)
+    shop.app.schedules.pause("promo", stop_runs=True)
+    kit.run()
+
+
+@pytest.mark.parametrize("is_paused", [True, False])
+@pytest.mark.parametrize("at", [f"{DAY}T15:00:00Z", "2026-03-02T09:00:00Z"])
+def test_a_new_time_for_a_stopped_single_push_warns_about_its_recipients(at, is_paused, caplog):
+    shop = Shop()
+    with Kit(shop.app, start=START) as kit:
+        schedules = shop.app.schedules
+        stop_a_single_push(shop, kit)
+        if not is_paused:
+            schedules.resume("promo")
+        for new_time in (at, at.replace(":00:00", ":30:00")):
+            caplog.clear()
+            schedules.edit("promo", at=new_time)
+            assert sum(REPEAT_WARNING in text for text in caplog.messages) == 1
+        store = schedules_of(kit)
+        plan = shop.app.wait(plan_continue(store, "promo", "", "stopped"))
+        assert "get a second message then" in plan.warnings[0]
+        if is_paused:
+            resume = shop.app.wait(store.plan_action("resume", ["promo"]))
+            assert REPEAT_WARNING in shop.app.wait(plan_changes(store, "?", resume)).warnings[0]
+        else:
+            schedules.skip("promo")
+            assert shop.app.wait(plan_continue(store, "promo", "", "stopped")).warnings == []
+
+
+def schedules_of(kit):
+    return ScheduleStore(kit._app.wait(kit._app.store()).job_space)
+
+
+def test_a_pause_does_not_hide_that_a_sent_push_runs_again():
+    shop = Shop()
+    with Kit(shop.app, start=START) as kit:
+        schedules = shop.app.schedules
+        shop.app.schedule("promo", datetime.fromisoformat(f"{DAY}T09:00Z"), shop.push.call("old"))
+        kit.advance(minutes=1)
+        schedules.pause("promo")
+        old = schedules.get("promo").schedule
+        new = msgspec.structs.replace(old, rule=Once(DUE_UNIX_MS + 3_600_000))
+        preview = schedules.preview(old, new)
+        assert preview.repeats_in  # so the console offers not to send it again
+        (warning,) = preview.warnings
+        assert "has already run, and runs again" in warning
+
+
+def test_a_stopped_push_is_not_continued_after_it_has_run_at_a_new_time():
+    shop = Shop()
+    with Kit(shop.app, start=START) as kit:
+        schedules = shop.app.schedules
+        stop_a_single_push(shop, kit)
+        (stopped,) = schedules.runs("promo")
+        schedules.edit("promo", at=f"{DAY}T10:00:00Z")
+        schedules.resume("promo")
+        kit.advance(hours=2)
+        assert (shop.states, len(shop.sent), list_problems(kit)) == (["stopped", "done"], 8, [])
+        with pytest.raises(Refused, match="was repeated at a new time"):
+            schedules.continue_run("promo", stopped.id)
+        schedules.continue_run("promo", stopped.id, force=True)
+        kit.advance(minutes=1)
+        assert len(shop.sent) == 12
+
+
+@pytest.mark.parametrize(("unique", "option"), [(BY_DEVICE, "--corrected"), (None, "--force")])
+def test_the_doctor_advises_a_command_that_works_after_a_correction(unique, option):
+    shop = Shop(unique=unique)
+    with Kit(shop.app, start=START) as kit:
+        shop.stop_after_two(kit)
+        shop.app.schedules.edit("promo", args={"text": "new"})
+        problems = shop.app.wait(ProblemStore(shop.app.wait(shop.app.store())).list())
+        assert next(p for p in problems if p.problem == "stopped_run").text.endswith(option)
+
+
+def test_a_stop_counts_a_job_once_although_a_worker_has_put_it_aside(monkeypatch):
+    cancel_run = unfinished_runs.cancel_run
+
+    async def come_too_late(*args):
+        await cancel_run(*args)  # as the worker does, so the stop finds the job ended
+
+    monkeypatch.setattr(unfinished_runs, "cancel_run", come_too_late)
+    shop = Shop()
+    with Kit(shop.app, start=START) as kit:
+        shop.schedule()
+        kit.advance(seconds=2.5)
+        counts = shop.app.schedules.stop_runs("promo")
+        assert (counts.done, counts.stopped, counts.ending) == (2, 4, 0)
