@@ -151,8 +151,16 @@ class Series:
 
     def was_stopped(self, due: int) -> bool:
         """Tell whether a skip, a pause or an edit was meant to keep an occurrence from running."""
+        occurrence = self.identities.at(due)
+        # If an edit has moved it into the past, its skip is not in the rule that applied then.
+        if occurrence.status == "passed" and any(
+            edit.schedule and is_skipped(edit.schedule.rule, due)
+            for edit in self.edits
+            if occurrence in edit.occurrences
+        ):
+            return True
         fate, _ = self.ledger.fate_of(due)
-        return fate in (Fate.SKIPPED, Fate.PAUSED) or self.identities.at(due).status == "dropped"
+        return fate in (Fate.SKIPPED, Fate.PAUSED) or occurrence.status == "dropped"
 
     def is_undecided(self, due: int) -> bool:
         """Tell whether the time of an occurrence has come, but the steward has not seen it yet."""

@@ -323,7 +323,7 @@ async def play(seed):
         await world.close()
 
 
-@pytest.mark.parametrize("seed", [*range(40), 147, 149, 299, 548])
+@pytest.mark.parametrize("seed", [*range(40), 126, 147, 149, 299, 548, 919])
 def test_each_occurrence_succeeds_at_most_once_and_stays_listed(seed):
     asyncio.run(play(seed))
 
