@@ -40,7 +40,7 @@ _SHARED_RANDOM: object = random.random.__self__  # type: ignore[attr-defined]
 
 
 class NotDeterministic(AssertionError):
-    """A durable function would behave differently on a replay, or is suspended.
+    """A durable function would behave differently on a replay, or a bug has suspended it.
 
     The message gives the source line.
     """
@@ -141,8 +141,11 @@ class FlowInspector:
                 self._before[key] = (owner, state)
 
     def review(self, name: str, run: Run) -> None:
-        """Record the error that suspended a run, and the run's warnings."""
-        if run.outcome.fault:
+        """Record the bug that suspended a run, and the run's warnings.
+
+        An outage is an ordinary failure, which the kit reports if the test does not look at it.
+        """
+        if run.outcome.fault and not run.outcome.is_outage:
             self._faults[f"{name} is suspended: {run.outcome.fault}"] = None
         self._faults.update(dict.fromkeys(f"{name}: {warning}" for warning in run.warnings))
 

@@ -766,6 +766,8 @@ class Run:
             dead_job=dead_job,
             ends_repeats=ends_repeats or (is_reopened and not is_mistake),
         )
+        if not is_mistake:
+            self.outcome.note_outage()
         if not is_reopened:
             self.blame(error)
         cast("BaseException", self.outcome.halt).__cause__ = error
@@ -880,6 +882,7 @@ class Run:
         if not is_in_time and len(self.journal.acts) == suspension.action_count:
             yield from self.begin(call, is_lazy=True)  # a cancellation ends the step here
             self._halt_suspended(replace(suspension, due_unix_ms=0), is_new=False)
+            self.outcome.note_outage()
             raise Suspended
 
     def clear_suspension(self) -> None:

@@ -39,6 +39,7 @@ class Outcome:
         halt: what the run raises, once that is decided. Every call then raises Suspended.
         wake_on: the events that wake the job.
         fault: why the run waits for a fix; "" if it does not.
+        is_outage: whether that fault is an error which is no bug, such as a failed connection.
         is_handing_over: whether the job is left to another worker as soon as all its tasks wait.
     """
 
@@ -46,6 +47,7 @@ class Outcome:
         self.halt: BaseException | None = None
         self.wake_on: Sleep | None = None
         self.fault = ""
+        self.is_outage = False
         self.is_handing_over = False
 
     def decide(self, halt: BaseException) -> None:
@@ -86,6 +88,10 @@ class Outcome:
     def note_fault(self, fault: str) -> None:
         """Note why the run waits for a fix."""
         self.fault = fault
+
+    def note_outage(self) -> None:
+        """Note that the fault is not in the function's code."""
+        self.is_outage = True
 
     def hand_over(self) -> None:
         """Leave the job to another worker instead of sleeping."""
