@@ -11,7 +11,7 @@ import operator
 import types
 import typing
 from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
-from functools import reduce
+from functools import cached_property, reduce
 from typing import Any, NoReturn, Protocol, overload
 
 from attrs import frozen
@@ -26,6 +26,7 @@ from coord.workers.functions.hints import Hints, signature_of
 from coord.workers.jobs.calls.checks import check_duration, check_whole
 from coord.workers.jobs.calls.order import Order
 from coord.workers.jobs.fleet.functions import Batching
+lazy from coord.workers.values.pydantic_types import map_names_to_aliases
 
 SIZE_MAX = 10_000
 WAIT_MS_MAX = 3_600_000  # a worker holds the jobs meanwhile; a gate waits longer, in the store
@@ -264,10 +265,40 @@ class _ItemSignature(Signature):
         self._check_outcomes = outcomes
         self._item = item
 
+    @cached_property
+    def _aliases(self) -> dict[str, str]:
+        """The parameters of a Pydantic class by field name. Its signature has only the aliases."""
+        return {
+            name: alias
+            for name, alias in map_names_to_aliases(self._item).items()
+            if alias in self._parameters and name not in self._parameters
+        }
+
+    def _with_aliases[T](self, named: Mapping[str, T]) -> Mapping[str, T]:
+        """Return arguments under the names of their parameters, so that equal calls are equal."""
+        if not (names := sorted(self._aliases.keys() & named.keys())):
+            return named
+        if twice := [name for name in names if self._aliases[name] in named]:
+            alias = self._aliases[twice[0]]
+            raise BadArguments(f"{self._name}: {twice[0]!r} is given twice, once as {alias!r}")
+        return {self._aliases.get(name, name): value for name, value in named.items()}
+
+    def bind_some(self, given: Mapping[str, object]) -> dict[str, object]:
+        """Like `Signature.bind_some`, also for the field names of a Pydantic class."""
+        return super().bind_some(self._with_aliases(given))
+
+    def read(self, texts: Mapping[str, str]) -> dict[str, object]:
+        """Like `Signature.read`, also for the field names of a Pydantic class."""
+        return super().read(self._with_aliases(texts))
+
+    def from_json(self, given: Mapping[str, object]) -> dict[str, object]:
+        """Like `Signature.from_json`, also for the field names of a Pydantic class."""
+        return super().from_json(self._with_aliases(given))
+
     def bind(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, object]:
         """Like `Signature.bind`, with a hint for a caller who passes a finished item."""
         try:
-            return super().bind(args, kwargs)
+            return super().bind(args, self._with_aliases(kwargs))
         except BadArguments as error:
             if args and type(args[0]) is self._item:
                 hint = f"pass the fields of {type(args[0]).__name__} instead of an instance"

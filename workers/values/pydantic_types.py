@@ -257,6 +257,15 @@ def _dump_field(model: Any, name: str) -> object:
     return model.model_dump(mode="json", include={name}, round_trip=True, by_alias=False)[name]
 
 
+def map_names_to_aliases(cls: object) -> dict[str, str]:
+    """Return the alias of each field, if a model or a dataclass of Pydantic accepts both."""
+    config = getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", {})
+    if not config.get("validate_by_name", config.get("populate_by_name")):
+        return {}
+    fields = getattr(cls, "__pydantic_fields__", {})
+    return {name: field.alias or _get_input_name(name, field) for name, field in fields.items()}
+
+
 def _get_input_name(name: str, field: Any) -> str:
     """Return the name by which a field is validated."""
     alias = field.validation_alias or field.alias
