@@ -110,11 +110,13 @@ class CancelChildren(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """Cancel unfinished children except the `spared` ones; return those still stopping.
 
     The `shared` ones were enqueued or joined by a unique key, and may have other owners.
+    With `has_loop`, the function may have forgotten the children of finished rounds.
     """
 
     reason: str
     spared: tuple[str, ...] = ()
     shared: tuple[str, ...] = ()
+    has_loop: bool = False
 
 
 class Limit(msgspec.Struct, frozen=True, array_like=True, tag=7):

@@ -60,7 +60,7 @@ from coord.workers.flows.suspensions import index_op
 from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import build_hold_debounce_op, debounce_limit_in
-from coord.workers.jobs.families.membership import FAMILIES_LEVEL, Descent
+from coord.workers.jobs.families.membership import FAMILIES_LEVEL, Descent, branch_of
 from coord.workers.jobs.fields.encoded import end_of_text
 from coord.workers.jobs.fields.tracebacks import failure_fields
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, decode_outcome, encode_job
@@ -576,7 +576,7 @@ class Recorder:
                 work = partial(self._await_job, held, request)
             case _:
                 assert isinstance(request, CancelChildren)
-                work = partial(self._cancel_children, keys, request)
+                work = partial(self._cancel_children, held, request)
         try:
             answer = await until_answered(work, _log_outage)
         except CoordError as error:
@@ -758,8 +758,9 @@ class Recorder:
         moved_to = status.ending.moved_to if status and status.ending else ""
         return await self._store.find(moved_to) if moved_to else status
 
-    async def _cancel_children(self, keys: FlowKeys, request: CancelChildren) -> Answer:
+    async def _cancel_children(self, held: Held, request: CancelChildren) -> Answer:
         """Cancel unfinished children, newest first; answer with those that are still running."""
+        keys = self.flow_claim(held).keys
         stopping: list[tuple[str, bytes]] = []
 
         async def cancel(job: JobId) -> None:
@@ -785,8 +786,9 @@ class Recorder:
             cancellations = map(cancel, ordered_jobs[start : start + JOBS_AT_ONCE])
             for error in filter(None, await asyncio.gather(*cancellations, return_exceptions=True)):
                 raise error
-        if has_children and not stopping:
-            await note_abandoned_children(self._store.job_space, keys, request.spared)
+        if (has_children or request.has_loop) and not stopping:
+            loop_family = branch_of(held.id, held.job).family if request.has_loop else ""
+            await note_abandoned_children(self._store.job_space, keys, request.spared, loop_family)
         return Answer(0, tuple(stopping))
 
 

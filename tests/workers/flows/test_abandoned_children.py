@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from coord import Refused
-from coord.workers import App, Cancelled, Flow, Kit, State, Unique
+from coord.workers import App, Cancelled, Done, Flow, Kit, State, Unique
 from coord.workers.doctor.run_health import are_repaired
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import enqueued_revision
@@ -15,6 +15,14 @@ from coord.workers.jobs.job import enqueued_revision
 pytestmark = pytest.mark.quick
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "durable-level-9.json"
+
+
+def edition(flow: Flow, number: int, name: str) -> int | Done[None]:
+    """The first round enqueues a page, which dies before the round ends. The second one waits."""
+    if number == 0:
+        flow.app.job_type("page").enqueue(f"{name} page")
+    flow.sleep(seconds=25)
+    return 1 if number == 0 else Done(flow.wait("printed"))
 
 
 class Service:
@@ -45,16 +53,16 @@ class Service:
         def document(flow: Flow, name: str, how: str = "page") -> None:
             flow.undo(drop, name)
             try:
-                if how == "chapter":
-                    chapter.enqueue(name)
-                elif how == "index":
-                    index.enqueue("index")
+                if call := {"chapter": chapter.call(name), "index": index.call("index")}.get(how):
+                    app.enqueue_many([call])
+                elif how.startswith("round"):
+                    flow.repeat(edition, 0, name)
                 else:
                     flow.fan_out([page.call(f"{name} page")], concurrency=1)
                 if not flow.wait("review", bool):
                     flow.wait("never", timeout=0)
             except Cancelled:
-                if how == "mail":
+                if how.endswith("mail"):
                     flow.fan_out([mail.call("sorry")], concurrency=1)
                 raise
 
@@ -96,7 +104,7 @@ def service():
 
 
 @pytest.mark.parametrize("days", [0, 3], ids=["immediately", "after its record has expired"])
-@pytest.mark.parametrize("how", ["page", "chapter"])
+@pytest.mark.parametrize("how", ["page", "chapter", "round"])
 def test_a_retry_of_all_dead_jobs_skips_those_of_a_cancelled_function(service, how, days):
     service.cancel(how)
     service.kit.advance(days=days)
@@ -139,7 +147,18 @@ def test_the_doctor_is_quiet_about_a_fan_out_that_a_retry_has_replaced(service):
     assert service.is_doctor_quiet()
 
 
-@pytest.mark.parametrize(("how", "expected"), [("mail", "sorry"), ("index", "index")])
+def test_progress_counts_only_the_children_since_a_restart(service):
+    parent = service.start("a")
+    parent.signal("review", False)
+    service.kit.advance(minutes=1)
+    assert str(parent.descendants()) == "0 of 1 done, 1 failed"
+    service.retry_all()
+    assert str(parent.descendants()) == "1 of 1 done"
+
+
+@pytest.mark.parametrize(
+    ("how", "expected"), [("mail", "sorry"), ("round and mail", "sorry"), ("index", "index")]
+)
 def test_a_cleanup_and_a_shared_job_are_still_reported_and_retried(service, how, expected):
     service.cancel(how)
     assert not service.is_doctor_quiet()
@@ -153,6 +172,7 @@ def test_only_a_function_with_dead_children_leaves_a_note(service):
 
     service.has_bug = False
     service.cancel()
+    service.cancel("round")
     assert not read_notes()
     service.has_bug = True
     parent = service.cancel()

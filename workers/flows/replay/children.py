@@ -194,8 +194,12 @@ class Children:
         """Cancel the children of a function that is about to be undone, and wait for their ends."""
         parent_outcome = "was cancelled" if undoing.status is Status.CANCELLED else "has failed"
         reason = f"its parent {self._run.link.id} {parent_outcome}"
+        records = self._run.journal.records.values()
         request = CancelChildren(
-            reason, self._find_cleanup_children(undoing, error), tuple(sorted(self._shared))
+            reason,
+            self._find_cleanup_children(undoing, error),
+            tuple(sorted(self._shared)),
+            has_loop=any(record.kind is Kind.POSITION for record in records),
         )
         yield FLUSH
         while stopping := (yield request).found:

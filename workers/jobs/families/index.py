@@ -378,6 +378,17 @@ def build_reopen_op(places: Places, encoded_id: bytes, job: Job) -> TxnOp:
     return ops.txn([ops.missing(key)], steps)  # the condition lets `role_fallback` omit it
 
 
+def build_forget_children_op(places: Places, family: str) -> TxnOp:
+    """Build the operation that stops counting the children of a root that starts again.
+
+    It does nothing while a child is unfinished, because that child still needs its entry.
+    """
+    keys = FamilyKeys(places)
+    name = CHILDREN + family
+    deletions = [ops.delete(prefix, prefix=True) for prefix in (keys.index(name), keys.added(name))]
+    return ops.txn([ops.missing(keys.entries(name, "open"), prefix=True)], deletions)
+
+
 def build_move_op(places: Places, old_id: JobId, new_id: JobId, job: Job) -> TxnOp:
     """Build the operation that gives the entry of a waiting job its new ID."""
     steps = build_withdraw_ops(places, old_id.encode(), job)

@@ -21,6 +21,8 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.calls.order import is_in_fan_out, order_limit
+from coord.workers.jobs.families.index import FamilyKeys, build_forget_children_op
+from coord.workers.jobs.families.membership import CHILDREN, branch_of
 from coord.workers.jobs.fields.names import PIPELINE_GROUPS
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.interfaces import JobClient
@@ -54,15 +56,23 @@ def build_restart_note_ops(
 
 
 async def note_abandoned_children(
-    job_space: JobSpace, keys: FlowKeys, spared: Iterable[str]
+    job_space: JobSpace, keys: FlowKeys, spared: Iterable[str], loop_family: str
 ) -> None:
     """Note that a function which stops its children also gives up the dead ones.
 
     The note holds a single revision, so it cannot cover a child that is newer than a spared one.
+    `loop_family` is the family of a function with `flow.repeat`, and "" for any other function.
     """
     first_spared = min(map(_enqueue_revision_of, spared), default=math.inf)
     dead = map(_enqueue_revision_of, await read_dead_children(job_space.client, keys))
     last = max((revision for revision in dead if revision < first_spared), default=0)
+    if loop_family:
+        # A finished round forgets its children, so only the family's index knows of dead ones.
+        entries = FamilyKeys(job_space.places).entries(CHILDREN + loop_family, "dead")
+        with if_permitted():
+            reply = await job_space.client.get(entries, prefix=True, limit=1)
+            if reply.kvs:
+                last = int(min(reply.revision, first_spared - 1))
     if last and await job_space.levels.is_reached(ABANDONED_LEVEL):
         note_ops = _build_note_ops(job_space, f"{ABANDONED}/{keys.id}", b"%d" % last)
         with if_permitted():
@@ -92,6 +102,7 @@ async def build_retry_note_ops(
 
     The signals that the job has consumed are forgotten with its journal, so their idempotency keys
     are forgotten too. The keys stay if a signal is unread, because it must not be stored twice.
+    The job's progress also starts from the beginning.
     """
     if not job.is_durable:
         return []
@@ -106,6 +117,8 @@ async def build_retry_note_ops(
             if undo_record:
                 forget_keys = ops.delete(job_space.places.signal_receipts(job_id), prefix=True)
                 note_ops.append(ops.txn([ops.missing(keys.signals, prefix=True)], [forget_keys]))
+            if not (branch := branch_of(job_id, job)).ancestors:
+                note_ops.append(build_forget_children_op(job_space.places, branch.family))
             return note_ops
     return []
 
