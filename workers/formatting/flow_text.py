@@ -150,6 +150,8 @@ def _describe_blocking_record(view: FlowView, name: str, record: Record) -> Iter
     """Yield an explanation if the job has failed, is blocked or is running at a record."""
     job = view.found.id
     step = shlex.quote(short_name(name))
+    if record.is_fatal and view.suspension and record.kind in (Kind.ENDING, Kind.RESULT):
+        return  # the suspension says which job to retry
     if record.is_fatal and record.kind is Kind.ENDING:
         child = name.rpartition(ENDINGS)[2]
         yield (

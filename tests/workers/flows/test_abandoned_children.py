@@ -1,6 +1,7 @@
 """The dead children of a cancelled function do not run after its undos."""
 
 import json
+import re
 from contextlib import suppress
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import pytest
 from coord import Refused
 from coord.workers import App, Cancelled, Done, Flow, Kit, State, Unique
 from coord.workers.doctor.run_health import are_repaired
+from coord.workers.formatting.flow_text import waits
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import enqueued_revision
 
@@ -188,3 +190,23 @@ def test_a_request_to_continue_dead_children_says_how_to_retry_them(service):
     assert parent.descendants().failed == 1
     with pytest.raises(Refused, match="retry the dead ones with `coord errors --retry`"):
         parent.continue_descendants(failed=True)
+
+
+def test_a_suspended_function_advises_only_the_retry_that_helps():
+    app = App()
+
+    @app.job
+    def ship() -> None:
+        raise TypeError("a bug")
+
+    @app.job
+    def order(flow: Flow) -> None:
+        flow.undo(print, "refund")
+        ship.enqueue().result()
+
+    with Kit(app, check_flows=False, check_failures=False) as kit:
+        parent = order.enqueue()
+        kit.advance(minutes=1)
+        (child,) = kit.jobs(state=State.DEAD)
+        advice = "\n".join(waits(app.flows.view(parent.id)))
+    assert re.findall(r"coord job retry ([\w:]+)", advice) == [child.id]
