@@ -1,8 +1,6 @@
 """An application that counted jobs moves to partitions."""
 
-import re
 from datetime import date
-from pathlib import Path
 
 import pytest
 
@@ -18,8 +16,6 @@ from tests.workers.pipelines.sales import Sales, march
 
 pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("earlier_schedules")]
 
-PAGE = Path(__file__).parents[3] / "docs/jobs/partitions.md"
-
 
 def test_a_declaration_marks_its_queue_permanently():
     with Sales().kit as kit:
@@ -29,42 +25,44 @@ def test_a_declaration_marks_its_queue_permanently():
 
 
 def test_the_hold_that_0_8_stored_for_older_workers_holds_no_job():
-    app, upload = example("-", files := {}, [])
+    app, upload = example(files := {}, [])
     with Kit(app) as kit:
         kit.client.put("coord/hold/@level-4", "")
         upload.enqueue(march(1), "north", 1).result()
     assert files == {march(1): {"north": 1}}
 
 
-def example(sign, files, reports):
-    """Return the application of the upgrade notes, before ("-") or after ("+") the change."""
-    section = PAGE.read_text().partition("### Moving from counts to partitions")[2]
-    lines = re.search(r"```diff\n(.*?)```", section, re.DOTALL)[1].splitlines()
+def example(files, reports, **upload_options):
+    """Return an application whose nightly report waits for two uploads."""
     app = App()
 
     @app.job(name="report")
     def report(ctx: Context) -> None:
         reports.append((ctx.run.day.day, sum(files[ctx.run.day].values())))
 
-    def save(day: date, shop, sold):
+    @app.job(name="upload", queue="uploads", **upload_options)
+    def upload(day: date, shop: str, sold: int) -> None:
         files.setdefault(day, {})[shop] = sold
 
-    names = {"app": app, "report": report, "save": save, "date": date}
-    names |= {"__name__": __name__, "PipelineBuilder": PipelineBuilder, "all_done": all_done}
-    exec("\n".join(line[1:] for line in lines if line[:1] in (sign, " ")), names)
-    return app, names["upload"]
+    night = PipelineBuilder("nightly")
+    night.stage(report, gate=all_done("uploads", 2), gate_timeout="6h")()
+    app.periodic("30 23 * * *", night.build(), overlap="queue_all")
+    return app, upload
 
 
-@pytest.mark.parametrize(("sign", "expected"), [("-", [(2, 1)]), ("+", [(2, 3), (1, 35)])])
-def test_the_example_of_the_upgrade_notes(sign, expected):
+@pytest.mark.parametrize(
+    ("new_options", "expected"),
+    [({}, [(2, 1)]), ({"partition": "{day}/{shop}", "latest_wins": True}, [(2, 3), (1, 35)])],
+)
+def test_a_correction_counts_for_its_own_day_after_the_move(new_options, expected):
     reports = []
-    app, upload = example("-", {}, reports)
+    app, upload = example({}, reports)
     with Kit(app, start="2026-03-01T20:00:00Z") as kit:
         upload.enqueue(march(1), "north", 10)
         upload.enqueue(march(1), "south", 20)
         kit.advance(days=1)
         # The producer fills in the partition, so its calls stand for the whole release.
-        _, upload = example(sign, {}, [])
+        _, upload = example({}, [], **new_options)
         app.enqueue_many([upload.call(march(1), "south", 25), upload.call(march(2), "north", 1)])
         kit.advance(hours=4)
         app.enqueue_many([upload.call(march(2), "south", 2)])
