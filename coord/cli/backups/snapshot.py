@@ -95,7 +95,8 @@ def save(client: coord.Client, form: Format, file: Path) -> None:
         coord snapshot save - | gzip > backup.snap.gz
     """
     is_piped = is_standard_output(file)
-    summary = save_pieces(file, (part.chunk for part in snapshot_parts(client)))
+    with contextlib.closing(snapshot_parts(client)) as parts:
+        summary = save_pieces(file, (part.chunk for part in parts))
     with contextlib.redirect_stdout(sys.stderr if is_piped else sys.stdout):
         where = "" if is_piped else f" at {file}"
         _print_survey(summary, form, f"snapshot of revision {summary.revision} saved{where}")

@@ -2,6 +2,7 @@
 
 import json
 import os
+import threading
 from contextlib import closing
 from itertools import count
 from pathlib import Path
@@ -24,6 +25,7 @@ from coord.wal.disk import RealDisk
 from coord.wal.origin import read_origin
 from coord.wal.snapshot_files import open_chunks
 from coord.wal.wal import Wal
+from tests.waiting import TIMEOUT_S
 
 MEMBERS = "n1=tcp://127.0.0.1:7411,n2=tcp://127.0.0.1:7421"
 RESTORE = ("restore", "{file}", "--name")
@@ -90,6 +92,22 @@ def test_a_lost_part_leaves_no_file_and_an_older_one_as_it_was(
     assert result.stderr.count("\n") == 1
     assert file.read_text() == "older"
     assert os.listdir(tmp_path) == ["backup.snap"]
+
+
+def test_a_failed_save_stops_keeping_its_snapshot_alive(coord_command, tmp_path, monkeypatch):
+    def fail_after_a_part(_, chunks):
+        next(chunks)
+        raise OSError("no space left")
+
+    monkeypatch.setattr("coord.cli.backups.snapshot.save_pieces", fail_after_a_part)
+    earlier_threads = set(threading.enumerate())
+    result = coord_command(
+        "snapshot", "save", str(tmp_path / "a.snap"), status=STATUS, snapshot_part=answers(parts())
+    )
+    assert result.exit_code == 1
+    for thread in set(threading.enumerate()) - earlier_threads:
+        thread.join(TIMEOUT_S)
+        assert not thread.is_alive()
 
 
 def test_snapshot_never_overwrites_a_non_regular_file(coord_command: Any, tmp_path: Path) -> None:
