@@ -34,8 +34,7 @@ async def continue_run(
     """Enqueue one kind of a run's jobs again; see `ScheduleStore.continue_run`."""
     fired, _ = await find_resumable_run(job_space, name, run_id, kind)
     if not force:
-        await _check_not_corrected(job_space, name, fired, kind)
-        await _check_not_rescheduled(job_space, name, fired, kind)
+        await _check_still_wanted(job_space, name, fired, kind)
     with if_permitted():
         await resume_spawned_jobs(job_space, name, fired, kind)
         return fired.job_id
@@ -65,6 +64,14 @@ async def why_not_correctable(job_space: JobSpace, name: str, run_id: str) -> st
     except Refused as error:
         return str(error)
     return ""
+
+
+async def _check_still_wanted(
+    job_space: JobSpace, name: str, fired: Fired, kind: ResumeKind
+) -> None:
+    """Raise Refused if a run may be continued only by force."""
+    await _check_not_corrected(job_space, name, fired, kind)
+    await _check_not_rescheduled(job_space, name, fired, kind)
 
 
 async def _check_not_corrected(
@@ -115,8 +122,7 @@ async def find_missing_kinds(
     kinds: list[ResumeKind] = ["stopped", "failed"]
     if kinds := [kind for kind in kinds if run.progress and getattr(run.progress, kind)]:
         fired, _ = await find_resumable_run(job_space, name, run.id, kinds[0])
-        await _check_not_corrected(job_space, name, fired, kinds[0])
-        await _check_not_rescheduled(job_space, name, fired, kinds[0])
+        await _check_still_wanted(job_space, name, fired, kinds[0])
         return kinds
     raise Refused(
         f"the run of {due_text(run.due)} has no stopped or failed jobs: {run.progress}. To repeat "
