@@ -5,6 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from coord.workers import App, Flow, Kit, PipelineBuilder, Unique
 from coord.workers.console.bulk_actions import BulkAction
 from coord.workers.jobs.families.index import FamilyKeys
 from coord.workers.jobs.fields.failing import Failing
@@ -59,3 +60,22 @@ def test_the_key_of_a_beats_entries_is_as_in_the_golden_file():
 
     key = BeatKeys(b"celery/", "shop").declared.decode()
     assert key == read_golden()["key of a beat's entries"]
+
+
+def test_the_request_for_a_unique_key_is_as_in_the_golden_file():
+    app = App()
+
+    @app.job(unique=Unique(key="sales", policy="keep"))
+    def poll(flow: Flow) -> None:
+        flow.sleep(60)
+
+    builder = PipelineBuilder("nightly")
+    builder.stage(poll)()
+    with Kit(app, check_flows=False) as kit:
+        poll.enqueue()
+        kit.run()
+        app.pipelines.start(builder.build())
+        kit.run()
+        stored = kit.client.get(app.places.uniques, prefix=True).kvs
+    requests = {kv.key.decode(): kv.value.decode() for kv in stored if kv.key.endswith(b".request")}
+    assert requests == read_golden()["request for a unique key"]
