@@ -14,6 +14,7 @@ trap 'rm -rf "$installer"' EXIT
 "$installer/bin/python" -m pip install --quiet py-rattler
 RATTLER_CACHE_DIR=$installer/cache "$installer/bin/python" - <<'END'
 import asyncio
+import os
 
 import rattler
 
@@ -25,6 +26,7 @@ async def install():
 
 
 asyncio.run(install())
+os._exit(0)  # on a busy machine, rattler's threads can abort the interpreter while it shuts down
 END
 # Trust the certificate authorities of the system, as the distribution's Python does.
 ln -sf /etc/ssl/certs/ca-certificates.crt /opt/python3.15/ssl/cert.pem
