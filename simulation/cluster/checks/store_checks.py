@@ -1,6 +1,7 @@
 """Checks that nodes with the same applied entries have identical stores."""
 
 from collections import Counter
+from itertools import islice
 
 from coord.store.state_machine import Store
 from simulation.cluster.violation import Violation
@@ -57,6 +58,7 @@ class StoreChecks:
             self.packing["stores loaded with packed keys"] += packed > 0
         elif more:
             self.packing["keys packed" if more > 0 else "keys unpacked"] += abs(more)
+            _check_newest_key_is_unpacked(number, store)
 
     def glimpse(self, store: Store, now_ms: float) -> None:
         """Record the revisions visible in a store, possibly within an entry."""
@@ -70,3 +72,17 @@ class StoreChecks:
         digest = store.digest()
         if self.digests.setdefault(index, digest) != digest:
             raise Violation(f"node {number}: store at {index} differs from another node's")
+
+
+def _check_newest_key_is_unpacked(number: int, store: Store) -> None:
+    """Check that the keys of the history are not packed, using the last change as a sample.
+
+    A snapshot with such a key cannot be loaded, but few runs would happen to load that snapshot.
+    """
+    space = store._space
+    history = space.history
+    if space.pending or history.revision < history.kept_from:
+        return
+    changes = list(islice(history.changes_since(history.revision), 2))
+    if len(changes) == 1 and (kv := changes[0][0]).version and kv.key not in space.latest:
+        raise Violation(f"node {number}: store has packed {kv.key!r}, which is in its history")

@@ -54,7 +54,6 @@ def test_a_snapshot_that_forgets_packed_keys_is_noticed(monkeypatch: pytest.Monk
         _run_worlds()
 
 
-@pytest.mark.campaign
 def test_packing_keys_of_the_history_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     test = PackingSettings.test
 
@@ -62,5 +61,5 @@ def test_packing_keys_of_the_history_is_noticed(monkeypatch: pytest.MonkeyPatch)
         return test(self, leases, claimed, 1 << 60, 1 << 60, numbers[-1])
 
     monkeypatch.setattr(PackingSettings, "test", hasty)
-    with pytest.raises(Exception, match=r"store|snapshot|read"):
+    with pytest.raises(Violation, match="is in its history"):
         _run_worlds()
