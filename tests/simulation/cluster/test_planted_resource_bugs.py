@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from coord.store.loading.restore import SnapshotLoader
 from coord.store.mvcc.keyspace import Keyspace
 from coord.store.operations.compares import holds
 from coord.store.selection import Selection
@@ -13,11 +14,18 @@ from tests.tiers import sampled
 
 _undo_run = Keyspace._undo_run
 _add = Selection.add
+_finish = SnapshotLoader.finish
 
 
 def _undo_and_unpack(space, run):
     _undo_run(space, run)
     space.unpack(run.least, run.greatest + b"\0")
+
+
+def _load_and_unpack(loader):
+    store = _finish(loader)
+    store._space.unpack(b"", None)
+    return store
 
 
 def _compare_without_pause(holds):
@@ -47,8 +55,8 @@ PLANTED = {
         "ranges", "without a heartbeat", "store.operations.txn.holds",
         _compare_without_pause(holds),
     ),
-    "a start unpacks deleted keys": (
-        "ranges", "a start takes", "store.loading.replay._Deletes.is_run", lambda _: False,
+    "a start unpacks all keys": (
+        "ranges", "a start takes", "store.loading.restore.SnapshotLoader.finish", _load_and_unpack,
     ),
     "growth is never refused": (
         "backlog", "is killed", "node.clients.growth.GrowthFilter.allows", lambda *_: True,
