@@ -24,7 +24,7 @@ from coord.workers.jobs.operations import fan_outs
 from coord.workers.steward import families
 from simulation.cluster.campaign import Outcome
 from simulation.cluster.violation import Violation
-from simulation.jobs.combinations.mortal_kit import SeededStory, run_story
+from simulation.jobs.combinations.stories import SeededStory, run_story
 
 NODES_MAX = 50
 ROUNDS = 14

@@ -41,7 +41,7 @@ from coord.workers.schedules.scheduler.intervals import FAILED, IntervalRecord
 from coord.workers.testing.kit import Kit
 from simulation.cluster.campaign import Outcome
 from simulation.cluster.violation import Violation
-from simulation.jobs.combinations.mortal_kit import run_story
+from simulation.jobs.combinations.stories import run_story
 from simulation.jobs.doctor_rules import Expectation
 from simulation.jobs.earlier_schedules import as_stored_earlier
 

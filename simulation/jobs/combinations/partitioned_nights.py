@@ -30,7 +30,7 @@ from coord.workers.pipelines.run import Run, StageState
 from coord.workers.testing.kit import Kit
 from simulation.cluster.campaign import Outcome
 from simulation.cluster.violation import Violation
-from simulation.jobs.combinations.mortal_kit import SeededStory, run_story
+from simulation.jobs.combinations.stories import SeededStory, run_story
 
 _ZONE = "Europe/Berlin"
 _DAYS = tuple(date(2026, 3, day) for day in (28, 29, 30))  # 29 March has 23 hours

@@ -28,7 +28,7 @@ from coord.workers.pipelines.building.pipeline_builder import PipelineBuilder
 from coord.workers.testing.kit import Kit
 from simulation.cluster.campaign import Outcome
 from simulation.cluster.violation import Violation
-from simulation.jobs.combinations.mortal_kit import SeededStory, run_story
+from simulation.jobs.combinations.stories import SeededStory, run_story
 
 _DAY = date(2026, 3, 1)
 _SOURCES = ("north", "south")

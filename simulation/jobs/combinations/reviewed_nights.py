@@ -26,7 +26,7 @@ from coord.workers.schedules.scheduler.runs import RunRecord
 from coord.workers.testing.kit import Kit
 from simulation.cluster.campaign import Outcome
 from simulation.cluster.violation import Violation
-from simulation.jobs.combinations.mortal_kit import SeededStory, run_story
+from simulation.jobs.combinations.stories import SeededStory, run_story
 
 _DAYS = (date(2026, 3, 1), date(2026, 3, 2))
 _SHOPS = ("north", "south")

@@ -24,7 +24,7 @@ from coord.workers.testing.kit import Kit
 from coord.workers.timetable.intervals import Cause
 from simulation.cluster.campaign import Outcome
 from simulation.cluster.violation import Violation
-from simulation.jobs.combinations.mortal_kit import SeededStory, run_story
+from simulation.jobs.combinations.stories import SeededStory, run_story
 
 # The clocks change on each of these Sundays, which also end a month.
 _SUNDAYS = (

@@ -37,6 +37,7 @@ from simulation.jobs.combinations.versioned_shop import (
     work_shift,
 )
 
+_CHECKOUT = Path(__file__).parents[3]
 _SHIFTS = 4
 _SECONDS = (0, 1, 62, 90, 600)  # few distinct times, so that uploads meet recomputations
 _UNVERSIONED_FATES: tuple[Fate, ...] = ("has no version", "dies")
@@ -190,7 +191,7 @@ def _start_release(folder: Path) -> subprocess.Popen[bytes]:
         raise FileNotFoundError(f"{folder} is not a checkout of coord")
     process = subprocess.Popen(
         [sys.executable, "-P", versioned_shop.__file__],
-        env=os.environ | {"PYTHONPATH": str(folder)},
+        env=os.environ | {"PYTHONPATH": f"{folder}{os.pathsep}{_CHECKOUT}"},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
     )

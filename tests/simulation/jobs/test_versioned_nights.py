@@ -24,6 +24,12 @@ def test_changes_are_never_missed_and_duplicates_start_nothing(seed):
     assert run_versioned(seed).failure == ""
 
 
+def test_the_previous_release_can_take_over_a_shift(previous):
+    outcome = run_versioned(1, previous=previous)
+    assert outcome.failure == ""
+    assert "versioned nights: shifts of the previous release" in outcome.counts
+
+
 @pytest.mark.campaign
 def test_the_same_holds_across_rollbacks(previous):
     outcomes = [run_versioned(seed, previous=previous) for seed in range(30)]
