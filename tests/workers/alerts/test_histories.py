@@ -77,7 +77,7 @@ async def test_a_recorded_history_keeps_the_rules(case, is_pager):
         (287, 722, 969),  # a repair removes the failures that nobody has heard of
         (428,),  # growth falls due just before the heartbeats are counted
         (162, 568),  # an effect that was once sent alone has its cause's new kind of error
-        *(pytest.param(range(n, n + 50), marks=pytest.mark.campaign) for n in range(0, 1000, 50)),
+        *(pytest.param(range(n, n + 5), marks=pytest.mark.campaign) for n in range(0, 1000, 5)),
     ],
     ids=str,
 )

@@ -459,7 +459,9 @@ async def last_children_end_together() -> None:
         assert bytes((await world.store.wait(job_id)).result) == b"3"
 
 
-@pytest.mark.parametrize("times", [3, pytest.param(1_000, marks=pytest.mark.campaign)])
+@pytest.mark.parametrize(
+    "times", [3, *(pytest.param(20, marks=pytest.mark.campaign) for _ in range(50))]
+)
 def test_a_parent_wakes_whose_last_children_end_in_one_transaction(times: int) -> None:
     for _ in range(times):
         asyncio.run(last_children_end_together())
