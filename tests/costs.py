@@ -1,6 +1,7 @@
 """Starts the slowest test files first, so that no process is still busy long after the others.
 
-costs.json has the seconds that each slow file takes, and --record-costs updates it.
+costs.json has the seconds that each slow file takes, and --record-costs updates it. The campaigns
+of a file have an entry of their own, such as "tests/test_sim.py::campaigns".
 Costs never decide whether a test runs.
 
 The option also lists the seconds and the CPU seconds of each test in build/test-costs.tsv.
@@ -20,6 +21,7 @@ from tests import seeds
 ROOT = Path(__file__).parents[1]
 COSTS = ROOT / "tests/costs.json"
 TEST_COSTS = ROOT / "build/test-costs.tsv"
+CAMPAIGNS = "::campaigns"
 LISTED_MIN_S = 5
 UNLISTED_S = {True: 3, False: 1}
 """The cost of any other file, by whether it has real processes."""
@@ -30,7 +32,7 @@ def read_costs():
     return json.loads(COSTS.read_text())
 
 
-def costly_first(items):
+def costly_first(items, suffix=""):
     """Order tests by the cost of their file, and mix files that wait with files that compute.
 
     Otherwise, the files with real processes come first. They leave the cores idle while they wait,
@@ -41,13 +43,20 @@ def costly_first(items):
     listed = read_costs()
     places = {}
     for kind, unlisted_s in UNLISTED_S.items():
-        costs = {file: listed.get(file, unlisted_s) for file in files if files[file] == kind}
+        costs = {
+            file: listed.get(file + suffix, unlisted_s) for file in files if files[file] == kind
+        }
         total_s = sum(costs.values())
         start_s = 0
         for file in sorted(costs, key=costs.get, reverse=True):
             places[file] = (start_s / total_s, -costs[file])
             start_s += costs[file]
     return sorted(items, key=lambda item: places[_file_of(item)])
+
+
+def suffix_of(config):
+    """Return what follows the name of a file in the entries for this run."""
+    return CAMPAIGNS if config.option.markexpr == "campaign" else ""
 
 
 def _file_of(test):
@@ -59,7 +68,7 @@ def updated(costs, measured):
     return {
         file: round(seconds)
         for file, seconds in (costs | measured).items()
-        if seconds >= LISTED_MIN_S and (ROOT / file).is_file()
+        if seconds >= LISTED_MIN_S and (ROOT / file.removesuffix(CAMPAIGNS)).is_file()
     }
 
 
@@ -72,13 +81,14 @@ class Recorder:
 
     def __init__(self, config):
         option = config.option
-        is_chosen = option.quick or option.keyword or option.markexpr not in ("", "not campaign")
-        if is_chosen or "::" in "".join(config.args):
+        is_whole_tier = option.markexpr in ("", "campaign", "not campaign")
+        if option.quick or option.keyword or not is_whole_tier or "::" in "".join(config.args):
             raise pytest.UsageError("--record-costs needs whole files")
         self._seconds = defaultdict(float)
         self._cpu_seconds = {}
         self._cpu_at_start = 0.0
         self._seeds = {}
+        self._skipped = set()
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_logstart(self):
@@ -94,7 +104,9 @@ class Recorder:
 
     def pytest_runtest_logreport(self, report):
         self._seconds[report.nodeid] += report.duration
-        if report.when == "teardown":
+        if report.skipped:  # it keeps its recorded seeds
+            self._skipped.add(report.nodeid)
+        if report.when == "teardown" and report.nodeid not in self._skipped:
             self._seeds[report.nodeid] = report.seeds
             self._cpu_seconds[report.nodeid] = report.cpu_seconds
 
@@ -103,7 +115,7 @@ class Recorder:
             return
         measured = defaultdict(float)
         for test, seconds in self._seconds.items():
-            measured[test.partition("::")[0]] += seconds
+            measured[test.partition("::")[0] + suffix_of(session.config)] += seconds
         write_costs(updated(read_costs(), measured))
         seeds.write_seeds(self._seeds)
         TEST_COSTS.parent.mkdir(exist_ok=True)

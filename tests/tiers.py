@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.costs import Recorder, costly_first
+from tests.costs import Recorder, costly_first, suffix_of
 from tests.flaky import FailureRecorder
 from tests.violations import guaranteed
 
@@ -95,7 +95,7 @@ class Tiers:
                 raise pytest.UsageError(f"a guarantee names {item.nodeid}, so it is no campaign")
         yield  # -k and -m take cases away
         if hasattr(config, "workerinput"):
-            items[:] = costly_first(items)
+            items[:] = costly_first(items, suffix_of(config))
 
 
 class Passed:

@@ -87,6 +87,20 @@ def test_a_complete_run_begins_with_costly_files_and_can_record_costs(project):
     assert "\t30.00\ttests/test_it.py::test_long\n" in listed
 
 
+@pytest.mark.integration
+def test_campaigns_have_costs_and_an_order_of_their_own(project):
+    slow = "import pytest\n@pytest.mark.campaign\ndef test_long(): ..."
+    (project / "tests/test_cheap.py").write_text(slow)
+    (project / "tests/conftest.py").write_text(SLOW_REPORTS)
+    passed(project, "--record-costs", "-m", "campaign")
+    assert json.loads((project / "tests/costs.json").read_text()) == {
+        "tests/test_cheap.py::campaigns": 30,
+        "tests/test_it.py": 500,
+        "tests/test_slow.py": 900,
+    }
+    assert passed(project, "-n1", "-m", "campaign") == ["test_long", "test_seeds[1]"]
+
+
 def test_files_with_processes_are_spread_among_those_that_compute(monkeypatch):
     listed = {"real 1": 40, "real 2": 30, "real 3": 30, "pure 1": 20, "pure 2": 20}
     monkeypatch.setattr("tests.costs.read_costs", lambda: listed)
