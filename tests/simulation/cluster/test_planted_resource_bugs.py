@@ -69,7 +69,8 @@ PLANTED = {
         lambda *_: False,
     ),
     "a restore counts on from its file": (
-        "restore", "revision went back", "store.snapshots.restart.start_revision", lambda *_: 0,
+        "restore", "revision went back", "store.snapshots.revision_clock.start_revision",
+        lambda *_: 0,
     ),
     "a snapshot is removed while it is sent": (
         "transfer", "caught up", "wal.snapshot_files.SnapshotServer._is_pinned", lambda *_: False,
@@ -86,6 +87,12 @@ PLANTED = {
         lambda _: False,
     ),
 }  # fmt: skip
+
+
+def test_each_fault_replaces_code_that_exists(monkeypatch):
+    """CI runs only a sample of the faults, and would miss that the code of another has moved."""
+    for _, _, target, planted in PLANTED.values():
+        monkeypatch.setattr(f"coord.{target}", planted, raising=True)
 
 
 @pytest.mark.parametrize("fault", sampled(PLANTED))
