@@ -6,6 +6,7 @@ from coord.workers.pipelines import retries
 from coord.workers.pipelines.gating import approve, outdated
 from coord.workers.pipelines.replacement import Replacement
 from simulation.jobs.combinations.reviewed_nights import run_reviewed
+from tests.seeds import find_seed
 
 pytestmark = pytest.mark.long
 
@@ -34,5 +35,4 @@ def returning(value):
 )
 def test_a_planted_bug_is_found(monkeypatch, owner, name, bug):
     monkeypatch.setattr(owner, name, bug)
-    failures = (run_reviewed(seed).failure for seed in range(300))
-    assert next(filter(None, failures)).startswith("Violation")
+    find_seed(range(300), lambda seed: run_reviewed(seed).failure.startswith("Violation"))
