@@ -35,4 +35,5 @@ def returning(value):
 )
 def test_a_planted_bug_is_found(monkeypatch, owner, name, bug):
     monkeypatch.setattr(owner, name, bug)
-    find_seed(range(300), lambda seed: run_reviewed(seed).failure.startswith("Violation"))
+    found = find_seed(range(300), lambda seed: run_reviewed(seed).failure)
+    assert run_reviewed(found).failure.startswith("Violation")
