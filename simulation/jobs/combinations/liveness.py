@@ -12,6 +12,7 @@ from coord.protocol.model import EventKind
 from coord.workers.flows.records import UNDOING
 from coord.workers.gates.conditions import Evaluation
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.jobs.fields.headers import LENT_KEY
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
@@ -237,7 +238,8 @@ class Rest:
         requests = self._record.requests
         request = requests[trace.last.label]
         takes_key_late = request.way in (EnqueueMethod.SCHEDULE, EnqueueMethod.STAGE)
-        if not (takes_key_late and request.declared_key):
+        has_lent_key = LENT_KEY in trace.last.job.headers
+        if not ((takes_key_late or has_lent_key) and request.declared_key):
             return False
         for other in self._history.traces.values():
             holder = requests[other.last.label]
