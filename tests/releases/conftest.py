@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.forked_programs import pytest_runtest_setup, pytest_runtest_teardown  # noqa: F401
 from tests.releases.shop_site import PREVIOUS_COMMIT, extract_previous
 
 

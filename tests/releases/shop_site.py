@@ -88,7 +88,7 @@ class ShopSite:
 
     def _environment(self, code: Path, user: str) -> dict[str, str]:
         environment = os.environ | {"PYTHONPATH": str(code), "COORD_ENDPOINTS": self.endpoints}
-        environment["PYTHONDONTWRITEBYTECODE"] = ""  # or each process compiles the release anew
+        environment.pop("PYTHONDONTWRITEBYTECODE", None)  # or each process compiles the release
         if (password := self.folder / "users" / user).exists():
             environment |= {"COORD_USER": user, "COORD_PASSWORD": password.read_text()}
         return environment
