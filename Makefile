@@ -41,6 +41,8 @@ FULL_GROUPS := bench etcd-clients web-tests web-services chart-tests
 export PATH := $(PATH):$(CURDIR)/build/programs/bin
 SHELL_SCRIPTS = $(shell grep -rlIE '^.!/.*[/ ](ba)?sh\b' --exclude-dir=node_modules --exclude='*.py' --exclude='*.md' \
     .ci benchmarks coord deploy docs examples simulation tests)
+# Each test process would take half a minute to import all other files.
+EXTENDED_FILES = $(shell grep -rl --include='test_*.py' 'mark\.extended' tests)
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
 CHART := deploy/kubernetes/chart
 NODE_BIN := .ci/console/node_modules/.bin
@@ -172,7 +174,12 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/refe
 test-all: full-environment ## run all tests, or TESTS, and fail on a skip; installs servers and a browser
 	$(FULL_PYTEST) --timeout 600 --durations 30 --randomly-seed $(ORDER) $(TESTS)
 
-test-campaigns: full-environment ## run the tests that CI leaves out; SEARCH_SECONDS limits each search among them
+test-extended: $(VENV)/.stamp ## run the extended tests, which CI leaves out, with CI's rule for failed tests
+	failures=$$(mktemp) && trap 'rm "$$failures"' EXIT && \
+	    $(MAKE) --no-print-directory test-all FAILURES="$$failures" TESTS="-m 'extended and not campaign' $(EXTENDED_FILES)" && \
+	    $(MAKE) --no-print-directory rerun-failures FAILURES="$$failures"
+
+test-campaigns: full-environment ## run the campaigns, which CI leaves out; SEARCH_SECONDS limits each search among them
 	$(FULL_PYTEST) --timeout 2400 --durations 30 -m campaign $(SEARCH_SECONDS:%=--search-seconds %) $(TESTS)
 
 test-previous: full-environment ## run the previous release's tests that have changed since, or TESTS, against this code

@@ -3,8 +3,8 @@
 --quick runs the files that are marked `quick`, except for their Hypothesis tests and the tests
 that have one of SLOW_MARKERS. It does not import any other test file.
 
-CI leaves the tests that are marked `campaign` to the release check, so no guarantee may name one.
-With --search-seconds, each search among them gets a fixed time; see `Searches`.
+CI leaves the tests that have one of RELEASE_MARKERS to the release check, so no guarantee may name
+one. With --search-seconds, each search among the campaigns gets a fixed time; see `Searches`.
 With --passed, several runs share their tests: each leaves out what an earlier one has passed.
 """
 
@@ -22,7 +22,8 @@ from tests.violations import guaranteed
 HERE = Path(__file__).parent
 SAMPLE_EVERY = 10
 SEARCH_CASES_MIN = 11
-SLOW_MARKERS = {"campaign", "foreign", "integration", "long"}
+RELEASE_MARKERS = {"campaign", "extended"}
+SLOW_MARKERS = {"foreign", "integration", "long", *RELEASE_MARKERS}
 # A skip for what no installation can give begins its reason so: root, Linux, IPv6.
 CANNOT = "this machine "
 OUT_OF_TIME = "its search has used its time"
@@ -91,8 +92,9 @@ class Tiers:
     def pytest_collection_modifyitems(self, config, items):
         self.collected = [each.nodeid for each in items]
         for item in items:
-            if function_of(item.nodeid) in self.guarantees and item.get_closest_marker("campaign"):
-                raise pytest.UsageError(f"a guarantee names {item.nodeid}, so it is no campaign")
+            is_guarantee = function_of(item.nodeid) in self.guarantees
+            if is_guarantee and any(map(item.get_closest_marker, RELEASE_MARKERS)):
+                raise pytest.UsageError(f"a guarantee names {item.nodeid}, so CI must run it")
         yield  # -k and -m take cases away
         if hasattr(config, "workerinput"):
             items[:] = costly_first(items, suffix_of(config))

@@ -14,7 +14,12 @@ import pytest
 from benchmarks.celery.celery_sides import redis_side
 from coord.testing.local_cluster import stop
 
-pytestmark = [pytest.mark.integration, pytest.mark.foreign, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.foreign,
+    pytest.mark.timeout(600),
+    pytest.mark.extended,
+]
 
 ROOT = Path(__file__).parents[2]
 MANUAL = ROOT / "docs/integrations/celery.md"

@@ -13,6 +13,7 @@ import pytest
 from coord.testing.local_cluster import wait_for
 from coord.workers import Kit
 
+pytestmark = pytest.mark.extended
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 BERLIN = ZoneInfo("Europe/Berlin")
 SHOPS = ("north", "south", "west")

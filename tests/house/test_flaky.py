@@ -7,7 +7,7 @@ import pytest
 
 from tests.house.sample_project import create_project, run_pytest
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 PLANTED = """
 import asyncio, subprocess
 from pathlib import Path

@@ -162,10 +162,11 @@ def test_a_search_ends_with_its_time_but_repeats_the_case_that_failed(project):
 
 
 @pytest.mark.integration
-def test_the_test_of_a_guarantee_cannot_wait_for_a_release(project):
-    marked = SAMPLE.replace("def test_promise", "@pytest.mark.campaign\ndef test_promise")
+@pytest.mark.parametrize("marker", ["campaign", "extended"])
+def test_the_test_of_a_guarantee_cannot_wait_for_a_release(project, marker):
+    marked = SAMPLE.replace("def test_promise", f"@pytest.mark.{marker}\ndef test_promise")
     (project / "tests/test_it.py").write_text(marked)
-    ran = run_pytest("-m", "not campaign", root=project)
+    ran = run_pytest("-m", f"not {marker}", root=project)
     assert ran.returncode
     assert "a guarantee names tests/test_it.py::test_promise" in ran.stderr
 

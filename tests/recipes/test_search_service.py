@@ -33,7 +33,12 @@ pytest.importorskip("gevent")
 pytest.importorskip("gunicorn")
 pytest.importorskip("uvicorn")
 pytest.importorskip("fastapi")
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.long,
+    pytest.mark.timeout(1500),
+    pytest.mark.extended,
+]
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "search_service"
 INDEX_MB = int(os.environ.get("INDEX_MB", "2"))

@@ -21,7 +21,12 @@ from tests.waiting import TIMEOUT_S
 
 httpx = pytest.importorskip("httpx")
 pytest.importorskip("gunicorn")
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.long,
+    pytest.mark.timeout(600),
+    pytest.mark.extended,
+]
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "web_service"
 

@@ -9,6 +9,8 @@ from tests.releases import previous_tests
 from tests.releases.previous_tests import find_problems, find_unchanged, read_listed
 from tests.releases.shop_site import ROOT
 
+pytestmark = pytest.mark.extended
+
 
 def test_only_listed_tests_may_fail_and_they_must():
     results = {"a[1]": False, "a[2]": True, "b[1]": False, "b[2]": False, "c": True, "d": True}

@@ -10,7 +10,12 @@ from coord.workers import App, State
 from coord.workers.worker_registry import read_live_workers
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.long,
+    pytest.mark.timeout(400),
+    pytest.mark.extended,
+]
 GOLDEN = Path(__file__).parents[1] / "golden" / "django-releases-1.json"
 SETTINGS = """
     import os

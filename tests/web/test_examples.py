@@ -10,7 +10,7 @@ from coord.testing.local_cluster import free_base_port
 from tests.releases.released_examples import find_changed_examples
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 SHOPS = {
     "django_shop": (

@@ -16,7 +16,12 @@ from tests.integration.servers import Host
 from tests.waiting import until
 from tests.workers.console.chromium import DRIVER, chromium
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.long,
+    pytest.mark.timeout(600),
+    pytest.mark.extended,
+]
 EXAMPLE = ROOT / "examples/flask_exports"
 
 

@@ -14,7 +14,7 @@ from tests.coord.gateway.beside_etcd import differences
 from tests.coord.gateway.servers import running_gateway
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.foreign]
+pytestmark = [pytest.mark.integration, pytest.mark.foreign, pytest.mark.extended]
 
 
 @pytest.mark.campaign

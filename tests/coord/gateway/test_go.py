@@ -18,6 +18,7 @@ pytestmark = [
         not (shutil.which("go") and (GOPATH / "src/go.etcd.io/etcd/clientv3").exists()),
         reason="Go or etcd's packages for it are not installed",
     ),
+    pytest.mark.extended,
 ]
 
 

@@ -15,7 +15,12 @@ from coord.workers import App
 from simulation.chaos.node_fleet import NodeFleet
 from tests.small_disks import SmallDisks, is_refused
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.long,
+    pytest.mark.timeout(900),
+    pytest.mark.extended,
+]
 THREE = ("n1", "n2", "n3")
 PATIENCE_S = 200
 COORD = (sys.executable, "-m", "coord.cli")

@@ -23,6 +23,7 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(900),
     pytest.mark.skipif(sys.platform != "linux", reason="this machine has one loopback address"),
+    pytest.mark.extended,
 ]
 WAIT = "import shop, sys; print(shop.app.handle({!r}).result(timeout=120))"
 

@@ -25,6 +25,7 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(300),
     pytest.mark.skipif(sys.platform != "linux", reason="this machine runs no Linux containers"),
+    pytest.mark.extended,
 ]
 PAGE = (GUIDE / "hosted.md").read_text()
 START = f"bash {ROOT}/deploy/hosted/start.sh"

@@ -32,7 +32,12 @@ from tests.integration.real_machines import (
 from tests.violations import guaranteed
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.long,
+    pytest.mark.timeout(2400),
+    pytest.mark.extended,
+]
 
 
 def test_one_server_is_set_up_deployed_to_restored_and_moved(reader):

@@ -10,7 +10,12 @@ from tests.integration.servers import Host
 from tests.waiting import TIMEOUT_S, until
 from tests.workers.alerts.inboxes import http_inbox
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.long,
+    pytest.mark.timeout(600),
+    pytest.mark.extended,
+]
 
 
 def test_one_option_adds_alerts_whose_user_cannot_change_jobs(tmp_path):

@@ -18,6 +18,7 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(900),
     pytest.mark.skipif(sys.platform != "linux", reason="this machine has one loopback address"),
+    pytest.mark.extended,
 ]
 
 

@@ -20,7 +20,12 @@ from tests.waiting import until
 from tests.workers.alerts.inboxes import http_inbox, smtp_inbox
 from tests.workers.console.served import serving
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(1200)]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.long,
+    pytest.mark.timeout(1200),
+    pytest.mark.extended,
+]
 SHOP = """
 import os, time
 from coord.workers import App

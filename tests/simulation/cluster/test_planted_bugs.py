@@ -32,6 +32,8 @@ from simulation.cluster.violation import Violation
 from simulation.cluster.world import World
 from tests.seeds import find_seed
 
+pytestmark = pytest.mark.extended
+
 
 def _notices(run: Callable[[int], Outcome], seeds: int, said: str = ".", first: int = 0) -> None:
     find_seed(range(first, first + seeds), lambda seed: re.search(said, run(seed).failure))

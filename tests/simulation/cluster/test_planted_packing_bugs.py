@@ -10,6 +10,7 @@ from simulation.cluster.faults import Crash, Fault, Swarm
 from simulation.cluster.violation import Violation
 from simulation.cluster.world import World
 
+pytestmark = pytest.mark.extended
 _FORGETFUL = Swarm(
     fault_ms=2_500.0, history_revisions=8, snapshot_log_bytes=6 * 1024, think_ms=8.0, packs=True
 )

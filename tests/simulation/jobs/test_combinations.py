@@ -35,6 +35,7 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
     assert len(uncovered(totals)) < len(uncovered({})) / 2
 
 
+@pytest.mark.extended
 @pytest.mark.long
 @pytest.mark.parametrize(
     "seed",
@@ -162,6 +163,7 @@ def test_a_failing_seed_is_printed_with_its_replay(monkeypatch: pytest.MonkeyPat
     assert "replay: python -m simulation.jobs.combinations --seed 3 " in observations.output
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2, 3])

@@ -23,7 +23,7 @@ from simulation.jobs.combinations.repairs import run_gated, run_repairs
 from tests.seeds import find_seed
 from tests.tiers import sampled
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.extended]
 _SEEDS = 600  # searched if the known seed of a mistake no longer finds it
 Plant = Callable[[pytest.MonkeyPatch], None]
 

@@ -8,7 +8,7 @@ from coord.workers.pipelines.replacement import Replacement
 from simulation.jobs.combinations.reviewed_nights import run_reviewed
 from tests.seeds import find_seed
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.extended]
 
 
 @pytest.mark.parametrize("seed", [0, 1, 264, 430353463, 469641606, 469641723])

@@ -127,6 +127,7 @@ def _cut_workers_off(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
+@pytest.mark.extended
 @pytest.mark.long
 def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def end(*args: Any) -> PendingTxn:

@@ -14,6 +14,8 @@ from tests.waiting import until
 from tests.web.test_django import SITE
 from tests.web.test_telemetry import WORKER, lines
 
+pytestmark = pytest.mark.extended
+
 
 def test_a_task_that_is_cut_off_by_a_deploy_does_not_begin_again(
     start, manage, environment, endpoints, tmp_path

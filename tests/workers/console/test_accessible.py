@@ -22,6 +22,7 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(600),
     pytest.mark.skipif(shutil.which("npm") is None, reason="apt-get install npm"),
+    pytest.mark.extended,
 ]
 
 

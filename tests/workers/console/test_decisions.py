@@ -26,7 +26,7 @@ from tests.workers.console.served import IN_BROWSER, bury
 from tests.workers.console.shop import running_worker
 from tests.workers.console.test_flows import suspend
 
-pytestmark = [*IN_BROWSER, pytest.mark.long]
+pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.extended]
 YEARLY = Cron(far_cron(9))
 
 

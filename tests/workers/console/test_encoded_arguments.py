@@ -7,7 +7,7 @@ from tests.dates import far_cron
 from tests.workers.console.api.service import APP, app
 from tests.workers.console.served import IN_BROWSER, serving
 
-pytestmark = [*IN_BROWSER, pytest.mark.long]
+pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.extended]
 
 
 def test_an_empty_field_keeps_the_value_and_a_typed_one_replaces_it(endpoints, tmp_path, page):

@@ -17,7 +17,11 @@ from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.waiting import TIMEOUT_S, until
 from tests.workers.console.served import IN_BROWSER, serving
 
-pytestmark = [*IN_BROWSER, pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
+pytestmark = [
+    *IN_BROWSER,
+    pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx"),
+    pytest.mark.extended,
+]
 DOCS = Path(__file__).parents[3] / "docs/console/installing.md"
 LOCATION, TOKEN_MAP, AUTHENTICATION = re.findall(r"```nginx\n(.*?)```", DOCS.read_text(), re.DOTALL)
 BUFFERS = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")

@@ -40,7 +40,7 @@ from coord.workers.worker_registry import WorkerCommand, WorkerEntry, send_comma
 from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.workers.console.conftest import Browser, browse, reaching
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 AT = Places()
 PAGE = Path(__file__).parents[3] / "docs" / "operations" / "users.md"
 KINDS = ("viewer", "reviewer", "signaller", "enqueuer", "worker", "operator")

@@ -16,7 +16,7 @@ from tests.workers.console.chromium import Page
 from tests.workers.console.conftest import Browser
 from tests.workers.console.served import IN_BROWSER, Served, bury
 
-pytestmark = IN_BROWSER
+pytestmark = [*IN_BROWSER, pytest.mark.extended]
 AT = "/api/v1/schedules/nightly"
 NOT_THIS_YEAR = Calendar(exclude=(date(datetime.now(UTC).year, 7, 1),))  # so it never fires
 YEARLY = Cron("30 0 1 7 *", "Europe/Berlin", calendar=NOT_THIS_YEAR)

@@ -15,7 +15,7 @@ from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.shop import running_worker
 from tests.workers.console.shop_runs import APP, OFFER, QUEUE, SOON, ZONE, days_ago
 
-pytestmark = IN_BROWSER
+pytestmark = [*IN_BROWSER, pytest.mark.extended]
 BARS = """return [...document.querySelectorAll("[aria-current] .span")]
     .map((each) => each.dataset.state)"""
 COUNT_CLICKS = "window.clicks = 0; addEventListener('click', () => window.clicks++, true)"

@@ -23,6 +23,7 @@ from coord.workers.jobs.run_info import run_of
 from coord.workers.schedules.edits.history import version_before
 from tests.tiers import sampled
 
+pytestmark = pytest.mark.extended
 START = datetime(2027, 3, 1, 7, 30, tzinfo=UTC)
 DAYS = 30
 HOURS_BETWEEN = (2, 6, 16)  # people act at 07:30, 09:30 and 15:30

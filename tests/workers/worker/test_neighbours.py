@@ -10,7 +10,12 @@ from coord.workers import Job, JobStore, State
 from coord.workers.testing.running_worker import ended, result, shows, working
 from tests.waiting import until_async
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.usefixtures("app")]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.long,
+    pytest.mark.usefixtures("app"),
+    pytest.mark.extended,
+]
 APP = "crash_app:app"
 
 

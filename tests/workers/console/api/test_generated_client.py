@@ -15,6 +15,7 @@ pytestmark = [
     pytest.mark.foreign,
     pytest.mark.long,
     pytest.mark.timeout(600),
+    pytest.mark.extended,
 ]
 HERE = Path(__file__).parent
 

@@ -24,6 +24,7 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.real_start,
     pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux"),
+    pytest.mark.extended,
 ]
 COORD = (sys.executable, "-m", "coord")
 SHOP = """{first}
