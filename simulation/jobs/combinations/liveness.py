@@ -246,14 +246,17 @@ class Rest:
             # The durable function of a schedule or a stage keeps its key once it has started.
             key = holder.declared_key if other.last.job._declared_key else holder.unique_key
             if other is not trace and other.last.is_open and key == request.declared_key:
-                return not self._needs_order_key(other, request.order_key)  # or it is a deadlock
+                return not self._is_deadlock(other, trace, request.order_key)
         return False
 
-    def _needs_order_key(self, trace: JobTrace, order_key: str) -> bool:
-        """Tell whether an unfinished job has an order key, or waits for a child that has it."""
-        starts = [start for start in self._record.starts if start.job == trace.id]
+    def _is_deadlock(self, holder: JobTrace, waiter: JobTrace, order_key: str) -> bool:
+        """Tell whether the holder of a key waits for `waiter`, or for the order key that it has."""
+        starts = [start for start in self._record.starts if start.job == holder.id]
         awaits = (starts[-1].awaits or ()) if starts else ()
-        stays = (self._history.traces[job_id].last for job_id in (trace.id, *awaits))
+        children = [self._history.traces[job_id] for job_id in awaits]
+        if any(self._awaited(child) is waiter for child in children):
+            return True
+        stays = (trace.last for trace in (holder, *children))
         requests = (self._record.requests[stay.label] for stay in stays if stay.is_open)
         return bool(order_key) and any(request.order_key == order_key for request in requests)
 
