@@ -403,7 +403,11 @@ def _is_cancelled(record: Record, trace: JobTrace, stay: Stay) -> bool:
         run = decode_run(record.history.value(places.run(pipeline), stay.revision) or b"")
         is_rerun = run is not None and run.stages[stage].state is StageState.CLEARING
         return is_rerun or bool(record.history.keys(places.stops_of(pipeline)))
-    parents = (start.job for start in record.starts if trace.id in (start.awaits or ()))
+    parents = {
+        start.job
+        for start in record.starts
+        if trace.id in (start.awaits or ()) or start.spawned == stay.label
+    }
     return stay.job.has_parent or any(cancel.job in parents for cancel in record.cancels)
 
 

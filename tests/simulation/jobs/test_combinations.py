@@ -69,6 +69,7 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
         868715573,  # a durable function loses an attempt, and is undone
         868715674,  # a scheduled job waits for the key of a sleeping function
         426343560,  # a job has lent its key to a stage's function, which waits for a signal
+        426344326,  # a job is cancelled just after its success, which stops what it has spawned
         534138526,
         730103105,
         924460743,
