@@ -69,10 +69,11 @@ class ForkServer(asyncio.SubprocessProtocol, ABC):
 
     async def fork(self, child: asyncio.SubprocessProtocol, index: int) -> bool:
         """Give a child its process; False if the server has ended. One call at a time."""
-        jobs_pipe = os.pipe()
+        # uvloop closes a pipe's descriptor twice, and another thread may have reused it by then.
+        jobs_socket, child_socket = socket.socketpair()
         answers_pipe = os.pipe()
         output_pipe = os.pipe()
-        child_fds = (jobs_pipe[0], answers_pipe[1], output_pipe[1])
+        child_fds = (child_socket.detach(), answers_pipe[1], output_pipe[1])
         output_fds = (answers_pipe[0], output_pipe[0])
         with ExitStack() as cleanup, ExitStack() as on_failure:
             for fd in child_fds:
@@ -80,7 +81,7 @@ class ForkServer(asyncio.SubprocessProtocol, ABC):
             for fd in output_fds:
                 on_failure.callback(os.close, fd)
             stdin, _ = await asyncio.get_running_loop().connect_write_pipe(
-                asyncio.Protocol, os.fdopen(jobs_pipe[1], "wb", buffering=0)
+                asyncio.Protocol, jobs_socket
             )
             on_failure.callback(stdin.close)
             if (forked := await self._fork(index, child_fds, stdin)) is None:

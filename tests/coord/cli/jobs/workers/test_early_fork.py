@@ -97,7 +97,7 @@ def test_a_signal_by_name_reaches_only_the_worker(start, app, tmp_path, option):
     worker.send_signal(signal.SIGTERM)
     (tmp_path / "release").write_text("finished")
     assert job.result(timeout=TIMEOUT_S) == "finished"
-    assert worker.wait(TIMEOUT_S) == 0
+    assert worker.wait(TIMEOUT_S) == 0, (tmp_path / "log").read_text()
     assert all(is_gone(child.pid) for child in children)
 
 
