@@ -8,8 +8,8 @@ from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL, RELEASES
 RELEASE = re.compile(r"(?<![\w.])0\.(\d+)\.\d(?!\.?\d)")
 REMAINING = {
     "Incidents that an earlier release has opened at a receiver must still be closed.": """
-        alerts/blind_spots alerts/changes alerts/dead_flows alerts/ledger alerts/receivers/pagers
-        alerts/series alerts/tracking
+        alerts/blind_spots alerts/changes alerts/dead_flows alerts/record_store
+        alerts/receivers/pagers alerts/series alerts/tracking
     """,
     "An old journal must replay as it ran, which changes single steps of the replay.": """
         flows/replay/divergence flows/replay/effects flows/replay/matching flows/replay/run

@@ -8,7 +8,8 @@ debounce             ignores brief changes
 tracking, changes    decide what a receiver has not been told yet
 message, sender      format and send that
 receivers/           webhooks, pagers and Apprise
-ledger, state_file   store the records
+record_store         stores the records in the cluster
+state_file           keeps the unsaved records on the local disk
 election             elects the sender
 monitor              repeats these steps
 """

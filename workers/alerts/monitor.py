@@ -15,9 +15,9 @@ from coord.workers.alerts.changes import Change, find_changes, find_open_alerts,
 from coord.workers.alerts.check import Check, run_check
 from coord.workers.alerts.debounce import Debouncer, Streaks
 from coord.workers.alerts.election import SenderElection
-from coord.workers.alerts.ledger import Ledger
 from coord.workers.alerts.message import Origin
 from coord.workers.alerts.receivers.base import Receiver
+from coord.workers.alerts.record_store import RecordStore
 from coord.workers.alerts.records import Updates
 from coord.workers.alerts.sender import Sender
 from coord.workers.alerts.series import combine_series
@@ -106,7 +106,7 @@ class _Channel:
 
     def __init__(self, places: Places, receiver: Receiver, settings: MonitorSettings) -> None:
         self.election = SenderElection(places, receiver.id)
-        self._ledger = Ledger(places, receiver.id, settings.state_dir)
+        self._record_store = RecordStore(places, receiver.id, settings.state_dir)
         self._sender = Sender(receiver, settings.origin)
         checks = 1 + math.ceil(settings.delay_ms / settings.interval_ms)
         self._debouncer = Debouncer(checks)
@@ -121,7 +121,7 @@ class _Channel:
         """
         may_send = await self._synchronize(store) if check.is_complete else True
         now_unix_ms = store.job_space.timer.now_unix_ms()
-        records = self._ledger.records
+        records = self._record_store.records
         known = {name: record.alert for name, record in records.items()}
         active = {name: alert for name, alert in known.items() if not records[name].has_ended}
         acknowledged = {alert.about for alert in check.alerts.values() if alert.is_acknowledged}
@@ -132,17 +132,22 @@ class _Channel:
         )
         new_kinds = self._new_kinds.observe(check, find_new_kinds(records, check.alerts))
         if may_send:
-            self._ledger.update(track(records, check.alerts, begun, ended))
+            self._record_store.update(track(records, check.alerts, begun, ended))
             absent = self._debouncer.absent
-            self._ledger.update(
+            self._record_store.update(
                 follow(
-                    self._ledger.records, check.alerts, absent, unexplained, new_kinds, now_unix_ms
+                    self._record_store.records,
+                    check.alerts,
+                    absent,
+                    unexplained,
+                    new_kinds,
+                    now_unix_ms,
                 )
             )
-        changes = find_changes(self._ledger.records, check.alerts, now_unix_ms)
+        changes = find_changes(self._record_store.records, check.alerts, now_unix_ms)
         if may_send:
             await self._record(
-                store, check, self._sender.name_incidents(self._ledger.records, changes)
+                store, check, self._sender.name_incidents(self._record_store.records, changes)
             )
         if not changes:
             self._has_failed = False
@@ -156,20 +161,20 @@ class _Channel:
         with _logging_store_errors():
             is_sender = await self.election.elect(store.client)
         with _logging_store_errors():
-            await self._ledger.load(store.client)
-            await self._ledger.save(store.client)
-        await self._ledger.save_locally()
+            await self._record_store.load(store.client)
+            await self._record_store.save(store.client)
+        await self._record_store.save_locally()
         return is_sender
 
     async def _deliver(
         self, store: JobStore, check: Check, changes: Sequence[Change], now_unix_ms: int
     ) -> bool:
         """Send and record changes. Return False if sending fails."""
-        records = self._ledger.records
+        records = self._record_store.records
         open_alerts = find_open_alerts(records, check.alerts)
         try:
             async for sent in self._sender.send(changes, open_alerts, records):
-                updates = mark_sent(self._ledger.records, check.alerts, sent, now_unix_ms)
+                updates = mark_sent(self._record_store.records, check.alerts, sent, now_unix_ms)
                 await self._record(store, check, updates)
         except ConnectionError as error:
             log.warning("cannot send a message; will try again", error=str(error))
@@ -178,12 +183,12 @@ class _Channel:
         return True
 
     async def _record(self, store: JobStore, check: Check, updates: Updates) -> None:
-        """Apply updates to the ledger, and save all that are unsaved in the cluster or locally."""
-        self._ledger.update(updates)
+        """Apply updates to the records, and save all that are unsaved in the cluster or locally."""
+        self._record_store.update(updates)
         if check.is_complete:
             with _logging_store_errors():
-                await self._ledger.save(store.client)
-        await self._ledger.save_locally()
+                await self._record_store.save(store.client)
+        await self._record_store.save_locally()
 
 
 @contextmanager

@@ -46,7 +46,7 @@ from coord.store.snapshots.blocks import (
     WriterRows,
 )
 from coord.store.snapshots.blockstream import BlockReader, damaged
-from coord.store.snapshots.ledger import Ledger, SavedPage, block_bytes
+from coord.store.snapshots.inventory import Inventory, SavedPage, block_bytes
 from coord.store.snapshots.salvage import LostKeys
 from coord.store.state import State
 from coord.store.state_machine import Store
@@ -80,7 +80,7 @@ class SnapshotLoader:
         self._reader = BlockReader(allows_packed=True, files=files)
         self._page_decoder = decoder(list[PackedBlock], files)
         self._group_decoder = decoder(list[KeyValue] | LargeKeyGroup, files)
-        self._ledger = Ledger()
+        self._inventory = Inventory()
         self._segments: list[Segment] = []
         self._sizes = HistorySizes([], 0)
         self._blocks: list[PackedBlock] = []
@@ -142,23 +142,23 @@ class SnapshotLoader:
             self._take_parts(block)
 
     def _take_parts(self, block: Block) -> None:
-        ledger = self._ledger
+        inventory = self._inventory
         if type(block) is PageParts:
             for part in block.rows:
                 if not (blocks := self._read_part(part, is_page=True)):
                     continue
                 page = page_of(blocks)
                 self._blocks += page.blocks
-                ledger.add_page(SavedPage(page, part, block_bytes(page)))
+                inventory.add_page(SavedPage(page, part, block_bytes(page)))
         elif type(block) is KeyParts:
             for name, part in block.rows:
                 self._take_keys(self._read_part(part, is_page=False))
-                ledger.groups[name] = ledger.add(part)
+                inventory.groups[name] = inventory.add(part)
         elif type(block) is HistoryParts:
             self._segments += block.rows
             for chunk in (*segment.chunks for segment in block.rows):
-                ledger.add(chunk.part)
-                ledger.add_values(chunk.large)
+                inventory.add(chunk.part)
+                inventory.add_values(chunk.large)
         elif type(block) is HistorySizes:
             self._sizes = block
 
@@ -188,7 +188,7 @@ class SnapshotLoader:
         group: list[KeyValue] | LargeKeyGroup = _decoded(self._group_decoder, part)
         if isinstance(group, list):
             return group
-        self._ledger.add_values(group.large)
+        self._inventory.add_values(group.large)
         for row, location in decode_locations(group.large).items():
             group.rows[row] = self._packed.cache.large_values.refer(group.rows[row], location)
         return group.rows
@@ -251,7 +251,7 @@ class SnapshotLoader:
         for lease in self._lease_counts:
             if lease not in leases.table:
                 raise _lost_lease(lease)
-        pages = [saved.page for saved in self._ledger.pages.values()] or pages_of(blocks)
+        pages = [saved.page for saved in self._inventory.pages.values()] or pages_of(blocks)
         return PackedKeys.of_pages(pages, self._lease_counts, self._packed.cache)
 
     def _history(self) -> Replay:
@@ -298,7 +298,7 @@ class SnapshotLoader:
         state.time_ms = self._head.time_ms
         state.applied_index = self._head.applied_index
         store = Store(state)
-        store.ledger = self._ledger
+        store.inventory = self._inventory
         store.footprint.restore(self._sizes.steps)
         return store
 

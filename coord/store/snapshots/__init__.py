@@ -3,7 +3,7 @@
 blocks, blockstream  the format, and its checked reading and writing
 snapshot             a whole snapshot at one revision
 read_ahead           detaches such a snapshot from the store, for a slow reader
-incremental, ledger  snapshots that reuse unchanged parts, and the record of those parts
+incremental, inventory  snapshots that reuse unchanged parts, and the record of those parts
 value_writer         writes each large value once
 restart              converts a snapshot for a new cluster
 revision_clock       derives the first revision of a store from the clock

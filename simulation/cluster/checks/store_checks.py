@@ -52,9 +52,9 @@ class StoreChecks:
         more = packed - self._packed.get(number, 0)
         self._packed[number] = packed
         self.packing["iterations with history on disk"] += store.has_evicted_history
-        self.packing["iterations with keys on disk"] += bool(store.ledger.pages)
+        self.packing["iterations with keys on disk"] += bool(store.inventory.pages)
         if is_new:
-            self.packing["stores loaded from parts"] += bool(store.ledger.used_bytes)
+            self.packing["stores loaded from parts"] += bool(store.inventory.used_bytes)
             self.packing["stores loaded with packed keys"] += packed > 0
         elif more:
             self.packing["keys packed" if more > 0 else "keys unpacked"] += abs(more)

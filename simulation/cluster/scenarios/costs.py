@@ -44,7 +44,7 @@ THRESHOLDS = {
     "store.mvcc.archive.SEGMENT_CHUNKS": 4,
     "store.snapshots.incremental.GROUP_BYTES": 512,
     "store.snapshots.incremental.SLICE_WORK": 32,
-    "store.snapshots.ledger.SMALL_FILES_MAX": 6,
+    "store.snapshots.inventory.SMALL_FILES_MAX": 6,
     "store.part.FILE_BYTES": 16_384,
     "store.operations.ranges.FEW_KEYS": 8,
     "store.operations.ranges.LONG_KEYS": 40,

@@ -3,8 +3,8 @@
     alerts/RECEIVER/record/HASH   the name of an alert, and its `Record`
     alerts/RECEIVER/record6/HASH  the same, as 0.10.0 writes most records; it takes precedence
 
-Alerts matter most when the cluster is down or full. The ledger therefore works in memory, and
-saves its updates when it can. Workers never read these keys, so any format level will do.
+Alerts matter most when the cluster is down or full. The records therefore live in memory, and
+updates are saved when possible. Workers never read these keys, so any format level will do.
 """
 
 import hashlib
@@ -29,7 +29,7 @@ _WRITTEN_AT_ONCE = 100
 log = EventLog("alerts")
 
 
-class Ledger:
+class RecordStore:
     """The records of one receiver. Methods with a client raise its errors, and can be repeated."""
 
     def __init__(self, places: Places, receiver_id: str, state_dir: Path | None) -> None:

@@ -44,7 +44,7 @@ def block_bytes(page: Page) -> Counter[int]:
 
 
 @attrs.define
-class Ledger:
+class Inventory:
     """The parts of one snapshot."""
 
     pages: dict[int, SavedPage] = attrs.Factory(dict)
