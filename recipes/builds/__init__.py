@@ -12,6 +12,6 @@ status                   a build's state, retry delay and error (no I/O)
 withdrawals              marker files that prevent a start with a withdrawn copy
 results, folders         a result as bytes, a file, a folder or a blob
 targets                  the file or folder that the user passes as `into`
-turns, file_locks        locks between the processes of a machine
+path_locks, file_locks   locks between the processes of a machine
 transfers                the threads for file work
 """

@@ -28,9 +28,9 @@ from coord.process.atomic_files import replacing
 from coord.recipes.blobs import CHUNK_BYTES
 from coord.recipes.builds import folders, withdrawals
 from coord.recipes.builds.file_locks import FileLock
+from coord.recipes.builds.path_locks import lock_of
 from coord.recipes.builds.results import digest_of
 from coord.recipes.builds.targets import draft_of, has_content, mode_of
-from coord.recipes.builds.turns import lock_of
 from coord.recipes.parts.decoding import UNREADABLE
 
 
@@ -92,8 +92,8 @@ class Copy:
 class Copies:
     """The copies for one target.
 
-    A `Turn` is the lock that lets one process at a time change the target. Content of the target
-    is "foreign" if none of the copies has it.
+    A `PathLock` lets one process at a time change the target. Content of the
+    target is "foreign" if none of the copies has it.
     """
 
     def __init__(self, target: Path) -> None:
@@ -144,7 +144,7 @@ class Copies:
         return has_content(self.target) and not any(copy.is_in(self.target) for copy in self.all())
 
     def adopt_target(self) -> None:
-        """Make foreign content of the target the last good copy. The caller holds the `Turn`."""
+        """Make foreign content of the target the last good copy. The caller holds the lock."""
         # 0.7.0 leaves its good copy under this name when it is killed during a load.
         earlier = self.target.with_name(f".{self.target.name}.earlier")
         if earlier.exists():
@@ -159,7 +159,7 @@ class Copies:
             self.set_last_good(self._create(0, digest, lambda to: _link(self.target, names, to)))
 
     def export(self, copy: Copy) -> None:
-        """Replace the target with a copy, in one step. The caller holds the `Turn`."""
+        """Replace the target with a copy, in one step. The caller holds the `PathLock`."""
         draft = draft_of(self.target)
         for leftover in (draft, folders.old_name(draft)):
             folders.remove(leftover)
@@ -197,7 +197,7 @@ class Copies:
         return len(lock_paths)
 
     def remove_all(self, *, with_target: bool) -> None:
-        """Delete all copies that no process uses. The caller holds the `Turn`."""
+        """Delete all copies that no process uses. The caller holds the `PathLock`."""
         self._last_good.unlink(missing_ok=True)
         if with_target:
             # Renamed first, so that a crash leaves no half of a folder, which would be adopted.

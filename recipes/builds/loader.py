@@ -22,10 +22,10 @@ from coord.recipes.builds import withdrawals
 from coord.recipes.builds.copies import Copies, Copy
 from coord.recipes.builds.file_locks import FileLock
 from coord.recipes.builds.load_records import LoadRecords
+from coord.recipes.builds.path_locks import PathLock, lock_of
 from coord.recipes.builds.publications import Publication
 from coord.recipes.builds.targets import has_content, mode_of
 from coord.recipes.builds.transfers import on_disk
-from coord.recipes.builds.turns import Turn, lock_of
 from coord.recipes.builds.versions import Built, Load, Versions
 from coord.recipes.parts.threads import in_thread
 
@@ -90,7 +90,9 @@ class Loader:
         try:
             async with AsyncExitStack() as first_try:
                 if is_serving:
-                    await first_try.enter_async_context(Turn(self._copies.folder / f"try-{label}"))
+                    await first_try.enter_async_context(
+                        PathLock(self._copies.folder / f"try-{label}")
+                    )
                 if self._copies.is_last_good(copy):
                     await first_try.aclose()
                 elif not despite_crashes and self._records.crashes(label) >= CRASHES_MAX:
@@ -136,12 +138,12 @@ class Loader:
         """Delete the target and the unused copies of a deleted build, and log a failure."""
 
         def remove() -> None:
-            if is_deleted():  # a new version may have arrived during the wait for the turn
+            if is_deleted():  # a new version may have arrived during the wait for the lock
                 self._copies.remove_all(with_target=self._target_has_version())
 
         try:
             if self._copies.folder.exists():
-                await self._in_turn(remove)
+                await self._with_lock(remove)
         except OSError as error:
             log.warning("the copies of the deleted build in %s remain: %s", self._target, error)
 
@@ -149,7 +151,7 @@ class Loader:
         self._copies.folder.mkdir(exist_ok=True)
         try:
             if await on_disk(self._copies.has_foreign_target):
-                await self._in_turn(self._copies.adopt_target)
+                await self._with_lock(self._copies.adopt_target)
         except (OSError, Misuse) as error:  # that must not keep new versions away
             log.warning("the content of %s is not kept as a local copy: %s", self._target, error)
 
@@ -157,7 +159,7 @@ class Loader:
         content = publication.content
         withdrawals.note(self._target, (), published=content.digest)
         mode = mode_of(self._target, content.is_folder)
-        async with Turn(self._copies.folder / f"download-{label}"):
+        async with PathLock(self._copies.folder / f"download-{label}"):
             with self._versions.downloading(content, mode) as download:
                 arguments = (publication.version, content.digest, content.is_folder, download)
                 return await on_disk(partial(self._copies.obtain, *arguments))
@@ -167,19 +169,19 @@ class Loader:
             return
         if not copy.manifest.is_folder and not await on_disk(self._target_has_version):
             await self._versions.check_file_may_replace(self._target)
-        await self._in_turn(partial(self._copies.export, copy))
+        await self._with_lock(partial(self._copies.export, copy))
 
     def _target_has_version(self) -> bool:
         return any(
             copy.manifest.version and copy.is_in(self._target) for copy in self._copies.all()
         )
 
-    async def _in_turn(self, change_target: Callable[[], None]) -> None:
+    async def _with_lock(self, change_target: Callable[[], None]) -> None:
         def change() -> None:
-            with turn.kept():
+            with lock.kept():
                 change_target()
 
-        async with Turn(self._target) as turn:
+        async with PathLock(self._target) as lock:
             await on_disk(change)
 
     async def _call_load(self, copy: Copy, revision: int, version: int) -> Loaded:
@@ -199,15 +201,15 @@ class Loader:
     def _restore_target(self) -> None:
         """Put the last good copy into the target, unless another process will do so later."""
         try:
-            turn = FileLock.take(lock_of(self._target))
-            if turn is None:
+            lock = FileLock.take(lock_of(self._target))
+            if lock is None:
                 return
             try:
                 good = None if self._records.is_any_running() else self._copies.last_good()
                 if good and not (good.is_in(self._target) or self._copies.has_foreign_target()):
                     self._copies.export(good)
             finally:
-                turn.delete()
+                lock.delete()
         except OSError as error:  # the caller needs the outcome of `load`
             log.warning("cannot restore the last good version in %s: %s", self._target, error)
 

@@ -25,9 +25,9 @@ from coord.process.atomic_files import replacing
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.blobs import CHUNK_BYTES, Blob, BlobStore
 from coord.recipes.builds import folders
+from coord.recipes.builds.path_locks import PathLock
 from coord.recipes.builds.targets import draft_of
 from coord.recipes.builds.transfers import read_on_greenlets
-from coord.recipes.builds.turns import Turn
 from coord.recipes.errors import Undecodable
 
 _SQLITE_HEADER = b"SQLite format 3\0"
@@ -147,17 +147,17 @@ class BuildResults:
 
 
 def save(
-    turn: Turn, result: bytes | Blob, is_folder: bool, download: Callable[[Path], None]
+    lock: PathLock, result: bytes | Blob, is_folder: bool, download: Callable[[Path], None]
 ) -> None:
-    """Replace `turn.path` with a result while holding its lock, unless it has that content."""
-    draft = draft_of(turn.path)
-    with turn.kept():
+    """Replace `lock.path` with a result while holding the lock, unless it has that content."""
+    draft = draft_of(lock.path)
+    with lock.kept():
         for leftover in (draft, folders.old_name(draft)):  # of a process that was killed
             folders.remove(leftover)
-        if not has_result(turn.path, result, is_folder):
+        if not has_result(lock.path, result, is_folder):
             try:
                 download(draft)
-                folders.replace(draft, turn.path)
+                folders.replace(draft, lock.path)
             finally:
                 folders.remove(draft)
 

@@ -39,6 +39,7 @@ from coord.protocol.requests import Compare, RangeReply, Reply, TxnOp
 from coord.recipes.blobs import Blob, BlobStore
 from coord.recipes.builds import withdrawals
 from coord.recipes.builds.history import History
+from coord.recipes.builds.path_locks import PathLock
 from coord.recipes.builds.publications import (
     NAMES,
     SLOT_STAMP,
@@ -73,7 +74,6 @@ from coord.recipes.builds.status import (
 )
 from coord.recipes.builds.targets import mode_of
 from coord.recipes.builds.transfers import abandon_on_exit, on_disk
-from coord.recipes.builds.turns import Turn
 from coord.recipes.election import Leadership
 from coord.recipes.errors import (
     Contended,
@@ -484,9 +484,9 @@ class Versions:
         if path is None:
             return await self._fetch(publication, None, read)
         withdrawals.note(path, publication.stamp.withdrawn)  # the lock may never be free
-        async with Turn(path) as turn:
+        async with PathLock(path) as lock:
             # Another follower may have put a later version there, which must not be undone.
-            built = await self._fetch((await read()).found or publication, turn, read)
+            built = await self._fetch((await read()).found or publication, lock, read)
             loaded = None if load is None else await outlasting(in_thread(partial(load, path)))
             return evolve(built, path=path, loaded=loaded)
 
@@ -520,17 +520,17 @@ class Versions:
             errno.EISDIR, "the result is a file, but into is a folder", str(path)
         )
 
-    async def _fetch(self, publication: Publication, turn: Turn | None, read: Read) -> Built:
+    async def _fetch(self, publication: Publication, lock: PathLock | None, read: Read) -> Built:
         """Download a version. If that fails and another was published since, download that one."""
         while True:
             try:
-                if turn is None:
+                if lock is None:
                     return Built(
                         await self.value(publication.content),
                         publication.revision,
                         publication.version,
                     )
-                await self._save(publication, turn)
+                await self._save(publication, lock)
                 return Built(b"", publication.revision, publication.version)
             except (Undecodable, StorageUnavailable) as error:
                 newer = (await read()).found
@@ -541,14 +541,14 @@ class Versions:
                 else:
                     raise
 
-    async def _save(self, publication: Publication, turn: Turn) -> None:
+    async def _save(self, publication: Publication, lock: PathLock) -> None:
         content = publication.content
-        withdrawals.note(turn.path, publication.stamp.withdrawn, content.digest)
+        withdrawals.note(lock.path, publication.stamp.withdrawn, content.digest)
         if not content.is_folder:
-            await self.check_file_may_replace(turn.path)
-        with self.downloading(content, mode_of(turn.path, content.is_folder)) as download:
+            await self.check_file_may_replace(lock.path)
+        with self.downloading(content, mode_of(lock.path, content.is_folder)) as download:
             result = content.blob or content.value
-            await on_disk(partial(save, turn, result, content.is_folder, download))
+            await on_disk(partial(save, lock, result, content.is_folder, download))
 
     async def _transfer[T](self, copy: Callable[[threading.Event], T]) -> T:
         """Run `copy` on a thread; its argument is set when nobody waits for it any more."""

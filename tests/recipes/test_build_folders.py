@@ -16,7 +16,7 @@ from coord import ops
 from coord.errors import Misuse
 from coord.recipes import BlobStore, Build, Undecodable
 from coord.recipes.builds import folders
-from coord.recipes.builds.turns import Turn
+from coord.recipes.builds.path_locks import PathLock
 from coord.testing.local import LocalCluster, in_loop
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "build-folder-1.tar"
@@ -94,18 +94,18 @@ async def test_a_version_is_fetched_once_and_old_drafts_are_removed(
 async def test_a_slow_follower_does_not_put_an_older_version_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    site, slow, take = Site(tmp_path), asyncio.Event(), Turn._take
+    site, slow, take = Site(tmp_path), asyncio.Event(), PathLock._take
 
-    def refuse(_: Turn) -> bool:
+    def refuse(_: PathLock) -> bool:
         slow.set()
         return False
 
     await site.publish(made(tmp_path / "1", {"a": b"1"}))
-    monkeypatch.setattr(Turn, "_take", refuse)
+    monkeypatch.setattr(PathLock, "_take", refuse)
     late = asyncio.create_task(site.build.wait(into=site.into))
     await slow.wait()
     await site.publish(made(tmp_path / "2", {"a": b"2"}))
-    monkeypatch.setattr(Turn, "_take", take)
+    monkeypatch.setattr(PathLock, "_take", take)
     await site.build.wait(into=site.into)
     assert ((await late).version, files_of(site.into)) == (2, {"a": b"2"})
 
@@ -126,7 +126,7 @@ async def test_nobody_replaces_a_folder_while_it_is_loaded(tmp_path: Path) -> No
     await site.publish(made(tmp_path / "2", {"a": b"2", "b": b"2"}))
     # More than the loop has threads.
     others = [asyncio.create_task(site.build.wait(into=site.into, load=load)) for _ in range(40)]
-    assert not Turn(site.into)._take()
+    assert not PathLock(site.into)._take()
     go_on.set()
     assert (await first).loaded == b"11"
     assert {each.loaded for each in await asyncio.gather(*others)} == {b"22"}
@@ -145,13 +145,13 @@ async def test_a_load_that_fails_or_cannot_work_leaves_nothing_behind(tmp_path: 
 
 
 @in_loop
-async def test_a_thread_keeps_the_turn_of_its_cancelled_task(tmp_path: Path) -> None:
-    async with Turn(tmp_path / "index") as turn:
-        (kept := turn.kept()).__enter__()
-    assert not Turn(turn.path)._take()
+async def test_a_thread_keeps_the_lock_of_its_cancelled_task(tmp_path: Path) -> None:
+    async with PathLock(tmp_path / "index") as lock:
+        (kept := lock.kept()).__enter__()
+    assert not PathLock(lock.path)._take()
     kept.__exit__(None, None, None)
     assert not os.listdir(tmp_path)
-    with pytest.raises(InterruptedError), turn.kept():
+    with pytest.raises(InterruptedError), lock.kept():
         pass
 
 

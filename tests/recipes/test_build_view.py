@@ -14,7 +14,7 @@ from coord import ops
 from coord.errors import Misuse, Refused
 from coord.recipes import BlobStore, Build, Built, Contended, Undecodable
 from coord.recipes.builds import status, targets
-from coord.recipes.builds.turns import Turn
+from coord.recipes.builds.path_locks import PathLock
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.testing.hand_timer import HandTimer
 
@@ -411,7 +411,7 @@ async def test_a_view_tells_when_a_version_does_not_arrive(tmp_path) -> None:
     async with site.build.follow(into=into, load=Path.read_bytes) as view:
         await view.wait()
         timer.advance(600_000)
-        async with Turn(into):  # of a follower that is suspended
+        async with PathLock(into):  # of a follower that is suspended
             await site.publish()
             await settle(300)
             timer.advance(60_000)

@@ -8,7 +8,7 @@ import pytest
 
 from coord.errors import Misuse, Refused
 from coord.recipes import BlobStore, Build, BuildView, Built, Contended, StorageUnavailable
-from coord.recipes.builds.turns import Turn
+from coord.recipes.builds.path_locks import PathLock
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 
 pytestmark = pytest.mark.timeout(60)
@@ -57,7 +57,7 @@ async def test_a_view_that_only_saw_the_rollback_bars_the_copy(tmp_path, kind, c
     machine = Machine(tmp_path, kind)
     await machine.publish(b"good", b"bad")
     await machine.build.wait(into=machine.into)
-    async with Turn(machine.into), machine.build.follow(into=machine.into) as view:
+    async with PathLock(machine.into), machine.build.follow(into=machine.into) as view:
         revision = await machine.build.roll_back(to=1)
         await view.until(lambda: view.revision >= revision)
     assert await machine.start_alone() is None

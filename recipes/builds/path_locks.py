@@ -1,4 +1,4 @@
-"""Lets the processes of one machine take turns at a path. A turn is the lock on `.NAME.lock`."""
+"""Lets one process of a machine at a time change a path, by locking the file `.NAME.lock`."""
 
 import asyncio
 import os
@@ -18,7 +18,7 @@ def lock_of(path: Path) -> Path:
     return path.parent / f".{path.name}.lock"
 
 
-class Turn:
+class PathLock:
     """Excludes the other followers of this machine from `path`. No file stays behind."""
 
     def __init__(self, path: Path) -> None:
@@ -38,7 +38,7 @@ class Turn:
 
     @contextmanager
     def kept(self) -> Iterator[None]:
-        """Keep the turn for a thread, which continues when its task is cancelled."""
+        """Keep the lock for a thread, which continues when its task is cancelled."""
         with self._counting:
             if not self._users:
                 raise InterruptedError("nobody waits for this result any more")
