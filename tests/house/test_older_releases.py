@@ -20,7 +20,7 @@ REMAINING = {
     """,
     "An earlier release did not store a fact, and the record alone cannot supply it.": """
         doctor/flow_findings doctor/missed_runs flows/suspensions functions/catalog gates/windows
-        jobs/queries/error_groups limits/pauses pipelines/corrections pipelines/journals
+        jobs/queries/error_groups limits/pauses pipelines/adaptation pipelines/journals
         pipelines/replacement pipelines/run_steps reconcile/reconciler roles/renewal
         schedules/bulk_actions/action_plans schedules/pauses/gaps schedules/scheduler/misses
         schedules/scheduler/replaced_runs timetable/ledger worker/claiming/losses

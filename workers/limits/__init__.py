@@ -25,5 +25,5 @@ Admitting jobs:
   revoker            parks admitted jobs again that cannot start
   orphans            removes finished jobs from the waiting lines of order keys
   blocked_lines      retries a failing job early when a new job waits for it
-  corrections        ends the retry delay of a job that a newer one supersedes
+  superseded_retries ends the retry delay of a job that a newer one supersedes
 """

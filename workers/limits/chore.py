@@ -58,7 +58,6 @@ from coord.workers.jobs.lifecycle.transitions import (
 )
 from coord.workers.jobs.operations.debounce import is_debounced, release_key
 from coord.workers.limits.blocked_lines import retry_first_jobs
-from coord.workers.limits.corrections import wake_superseded
 from coord.workers.limits.default_costs import DefaultCosts
 from coord.workers.limits.fair_turns import FairTurns
 from coord.workers.limits.lanes import LaneKey
@@ -69,6 +68,7 @@ from coord.workers.limits.permits import Permits
 from coord.workers.limits.queue_access import QueueAccess
 from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS, Revoker
 from coord.workers.limits.rule import queue_of
+from coord.workers.limits.superseded_retries import wake_superseded
 from coord.workers.limits.terms import AdmissionRequirements
 from coord.workers.limits.tickets import ITEM_CHARS, Ticket, job_of, queue_in
 from coord.workers.limits.work_queue import WorkQueue

@@ -42,7 +42,7 @@ Stopping and deleting:
   cleanup, dead_jobs   delete expired pipelines; delete the dead jobs of a pipeline
 
 Retrying and repairing:
-  retry_plan, corrections  what a retry runs, also with a corrected definition (no I/O)
+  retry_plan, adaptation   what a retry runs, also with a changed definition (no I/O)
   retries, repair          prepare the transaction of a retry; commit it
   option_changes           gives the retried jobs their current options
   renames, dependents      the stages that a release has renamed; the schedules that a repair

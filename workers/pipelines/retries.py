@@ -2,7 +2,7 @@
 
 A retry is also called a *repair*. `prepare_retry` works in three steps:
 
-1. Choose the definition with which the run continues. A `Correction` is a new definition that was
+1. Choose the definition with which the run continues. An `Adaptation` is a new definition that was
    adapted to the run. A stage is *outworn* if it keeps jobs that the new definition no longer has.
 2. Plan an action for each stage, such as "keep", "continue" (its failed jobs run again), "start",
    or "redo" (it restarts, and loses its results). `RetryRequest.scope` says what the user selected.
@@ -56,13 +56,13 @@ from coord.workers.jobs.queries.restarts import Restart, build_restart_note_ops
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo, with_added_period
 from coord.workers.pipelines import start
-from coord.workers.pipelines.checks import check
-from coord.workers.pipelines.corrections import (
-    Correction,
+from coord.workers.pipelines.adaptation import (
+    Adaptation,
     adapt_definition,
     with_new_jobs,
     with_stage_of,
 )
+from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.data_versions import carry_baseline
 from coord.workers.pipelines.dead_jobs import check_jobs_exist
 from coord.workers.pipelines.explanation import count_stage
@@ -235,7 +235,7 @@ class _Choice:
         definition: the caller's or the schedule's definition; None if the stored one stays.
         is_from_schedule: whether it was taken from the schedule.
         schedule: the run's schedule, if it has an edit that the run may lack.
-        correction: the definition, adapted to the run.
+        adaptation: the definition, adapted to the run.
         request: the request, with the run's stage names and the stages that have changed.
         restarted_stages: the stages whose action is "redo".
     """
@@ -243,7 +243,7 @@ class _Choice:
     definition: Pipeline | None
     is_from_schedule: bool
     schedule: _Scheduled | None
-    correction: Correction
+    adaptation: Adaptation
     request: RetryRequest
     restarted_stages: set[str]
 
@@ -285,25 +285,25 @@ async def prepare_retry(
         definition=definition,
         codecs=codecs,
     )
-    correction = choice.correction
+    adaptation = choice.adaptation
     request = choice.request
     schedule = choice.schedule
     restarted_stages = choice.restarted_stages
     # Plan once more, now that it is known which restarted stages have recorded durable steps.
-    spec = correction.spec
-    is_corrected = has_explicit_definition or correction.spec != stored_definition
+    spec = adaptation.spec
+    is_corrected = has_explicit_definition or adaptation.spec != stored_definition
     durable_stages = [
         name for name in restarted_stages if await has_journals(job_space, pipeline, name)
     ]
     plan = _explain_kept_jobs(
-        plan_retry(spec, correction.run, request, evolve(job_counts, durable=durable_stages)),
-        correction,
+        plan_retry(spec, adaptation.run, request, evolve(job_counts, durable=durable_stages)),
+        adaptation,
     )
     if not request.keep_replaced:
-        _check_replaced_stages(pipeline, plan, correction)
+        _check_replaced_stages(pipeline, plan, adaptation)
     now_unix_ms = job_space.timer.now_unix_ms()
     # Build the new run, and the warnings and operations that go with it.
-    new_run = apply_retry_plan(spec, correction.run, plan, now_unix_ms, revision)
+    new_run = apply_retry_plan(spec, adaptation.run, plan, now_unix_ms, revision)
     new_run = _with_decision(new_run, request, now_unix_ms)
     new_run = _with_baseline(new_run, run, request)
     new_run = _with_repetitions(new_run, run, spec, plan, request)
@@ -317,7 +317,7 @@ async def prepare_retry(
         with if_permitted():
             marked_stage = spec.stage(request.stage)
             extra_ops += await build_skip_wait_ops(
-                job_space.client, job_space.places, correction.run, marked_stage, now_unix_ms
+                job_space.client, job_space.places, adaptation.run, marked_stage, now_unix_ms
             )
         await check_no_empty_list(job_space, pipeline, spec, run, request.stage)
         remarks = await missing_inputs(job_space, pipeline, spec, run, request.stage)
@@ -327,7 +327,7 @@ async def prepare_retry(
     if schedule and new_run.info:
         new_run = replace(new_run, info=schedule.complete(new_run.info))
     new_run = _record_deviations(
-        new_run, plan, correction, job_counts, has_definition=choice.definition is not None
+        new_run, plan, adaptation, job_counts, has_definition=choice.definition is not None
     )
     is_adopted = choice.definition is not None and request.scope != "alone"
     has_own_definition = run.has_own_definition
@@ -385,7 +385,7 @@ async def _choose_definition(
     # A stage that restarts takes its jobs from the new definition, which can restart more stages.
     # Repeat until the set of restarted stages stops growing.
     while True:
-        correction = Correction(stored_definition, run)
+        adaptation = Adaptation(stored_definition, run)
         request = original_request
         # An earlier repair may have kept old jobs, so any edit since the start of the run counts.
         may_use_older_edits = stages_to_rerun and not run.has_own_definition
@@ -411,7 +411,7 @@ async def _choose_definition(
             select_reruns = _build_rerun_selector(
                 original_request, stages_to_rerun, is_given=has_explicit_definition
             )
-            correction = adapt_definition(
+            adaptation = adapt_definition(
                 old=stored_definition,
                 new=new_definition,
                 run=run,
@@ -420,26 +420,26 @@ async def _choose_definition(
                 codecs=codecs,
             )
             if original_request.scope == "alone":
-                stage = correction.names.get(original_request.stage, original_request.stage)
-                correction = Correction(
-                    with_stage_of(stored_definition, correction.spec, stage),
+                stage = adaptation.names.get(original_request.stage, original_request.stage)
+                adaptation = Adaptation(
+                    with_stage_of(stored_definition, adaptation.spec, stage),
                     run,
-                    names=correction.names,
+                    names=adaptation.names,
                 )
             is_redefined = (
-                correction.spec != stored_definition or correction.has_newly_outworn_stage
+                adaptation.spec != stored_definition or adaptation.has_newly_outworn_stage
             )
             request = _adapt_request(
                 original_request,
-                correction,
+                adaptation,
                 is_given=has_explicit_definition,
                 is_redefined=is_redefined,
             )
-        plan = plan_retry(correction.spec, correction.run, request, job_counts)
+        plan = plan_retry(adaptation.spec, adaptation.run, request, job_counts)
         restarted_stages = {step.stage for step in plan if step.action == "redo"}
         if has_explicit_definition or restarted_stages <= stages_to_rerun:
             return _Choice(
-                definition, is_from_schedule, schedule, correction, request, restarted_stages
+                definition, is_from_schedule, schedule, adaptation, request, restarted_stages
             )
         stages_to_rerun |= restarted_stages
 
@@ -576,30 +576,30 @@ def _build_rerun_selector(
 
 
 def _adapt_request(
-    request: RetryRequest, correction: Correction, *, is_given: bool, is_redefined: bool
+    request: RetryRequest, adaptation: Adaptation, *, is_given: bool, is_redefined: bool
 ) -> RetryRequest:
     """Translate a request to the run's stage names, and add the stages that have changed."""
-    names = correction.names
+    names = adaptation.names
     removed = request.removed
     return evolve(
         request,
         stage=names.get(request.stage, request.stage),
         removed=removed and [names.get(name, name) for name in removed],
-        corrected=sorted(correction.spec.later_than(*correction.changed))
+        corrected=sorted(adaptation.spec.later_than(*adaptation.changed))
         if is_given
-        else correction.changed,
+        else adaptation.changed,
         is_redefined=is_redefined,
     )
 
 
 def _check_replaced_stages(
-    pipeline: str, plan: Sequence[StageRetry], correction: Correction
+    pipeline: str, plan: Sequence[StageRetry], adaptation: Adaptation
 ) -> None:
     """Refuse to take a stage's results for those of another, unless a repair has kept them."""
-    new_names = {former: name for name, former in correction.names.items()}
+    new_names = {former: name for name, former in adaptation.names.items()}
     for step in plan:
-        is_kept = step.stage in correction.replaced and step.action != "redo"
-        if is_kept and not correction.run.stages[step.stage].is_outworn:
+        is_kept = step.stage in adaptation.replaced and step.action != "redo"
+        if is_kept and not adaptation.run.stages[step.stage].is_outworn:
             name = new_names[step.stage]
             raise Refused(
                 f"stage {step.stage} has finished work, but was replaced by stage {name}, which "
@@ -610,13 +610,13 @@ def _check_replaced_stages(
 
 
 def _explain_kept_jobs(
-    plan: tuple[StageRetry, ...], correction: Correction
+    plan: tuple[StageRetry, ...], adaptation: Adaptation
 ) -> tuple[StageRetry, ...]:
     """Add an explanation to each stage that keeps its old jobs despite a new definition."""
-    new_names = {former: name for name, former in correction.names.items()}
+    new_names = {former: name for name, former in adaptation.names.items()}
 
     def explain(step: StageRetry) -> StageRetry:
-        if step.stage not in correction.outworn or step.action == "redo":
+        if step.stage not in adaptation.outworn or step.action == "redo":
             return step
         name = new_names.get(step.stage, step.stage)
         change = f"it was renamed to {name}" if name != step.stage else "it has changed"
@@ -629,7 +629,7 @@ def _explain_kept_jobs(
 def _record_deviations(
     run: Run,
     plan: tuple[StageRetry, ...],
-    correction: Correction,
+    adaptation: Adaptation,
     job_counts: Leftovers,
     *,
     has_definition: bool,
@@ -638,16 +638,16 @@ def _record_deviations(
     stages = dict(run.stages)
     for name, action in ((step.stage, step.action) for step in plan):
         if action == "redo" and job_counts.done.get(name):
-            previous_state = correction.run.stages[name]
+            previous_state = adaptation.run.stages[name]
             had_run = (
                 previous_state.has_run_before or previous_state.state is not StageState.SKIPPED
             )
             stages[name] = replace(stages[name], has_run_before=had_run)
-        elif action != "redo" and name in correction.outworn:
+        elif action != "redo" and name in adaptation.outworn:
             stages[name] = replace(stages[name], is_outworn=True)
         if action == "redo" and has_definition:
             stages[name] = replace(stages[name], is_outworn=False)
-    for name in find_stages_left_stale(correction.spec, run, plan):
+    for name in find_stages_left_stale(adaptation.spec, run, plan):
         stages[name] = replace(stages[name], is_stale=True)
     return replace(run, stages=stages)
 

@@ -12,7 +12,7 @@ from coord.workers.child.attempt import Execution
 from coord.workers.doctor.findings import findings
 from coord.workers.gates import condition_reads, evaluation, windows
 from coord.workers.jobs.lifecycle import durable, transitions
-from coord.workers.pipelines import corrections, journals, retry_plan
+from coord.workers.pipelines import adaptation, journals, retry_plan
 from coord.workers.pipelines.gating import outdated
 from coord.workers.schedules.schedule import Cause
 from coord.workers.schedules.scheduler import plan, repairs, replaced_runs, starting
@@ -83,7 +83,7 @@ async def _no_change(*_: object) -> str:
 @pytest.mark.parametrize(
     ("owner", "name", "mistake", "finding"),
     [
-        (corrections, "detect_renames", lambda *_: {}, "has succeeded 2 times"),
+        (adaptation, "detect_renames", lambda *_: {}, "has succeeded 2 times"),
         (outdated._ScheduleInputs, "_describe_change", _no_change, "does not say so"),
     ],
 )

@@ -20,7 +20,7 @@ With `latest_wins`, after a correction is enqueued, the older job:
 
 - is running, or has not started yet: it gets one attempt, and then the correction runs.
 - is waiting for a retry: it is cancelled within seconds, and the correction runs; see
-  `limits.corrections`.
+  `limits.superseded_retries`.
 - is dead: the correction runs immediately. Retrying the dead job raises `NotReplayable`, even with
   `force`.
 - returns through `queue uncancel` or `pipeline retry`: it is cancelled before it starts. To

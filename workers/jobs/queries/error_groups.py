@@ -350,17 +350,17 @@ async def _is_index_consistent(
 
 async def _repair_index(job_space: JobSpace, queue: str) -> None:
     """Make a queue's error index match its dead and retrying jobs."""
-    corrections: list[TxnOp] = []
-    async for correction in _iter_corrections(job_space, queue):
-        corrections.append(correction)
-        if len(corrections) == _STEPS_MAX:
-            await job_space.client.txn(success=corrections)
-            corrections = []
-    if corrections:
-        await job_space.client.txn(success=corrections)
+    fixes: list[TxnOp] = []
+    async for fix in _iter_index_fixes(job_space, queue):
+        fixes.append(fix)
+        if len(fixes) == _STEPS_MAX:
+            await job_space.client.txn(success=fixes)
+            fixes = []
+    if fixes:
+        await job_space.client.txn(success=fixes)
 
 
-async def _iter_corrections(job_space: JobSpace, queue: str) -> AsyncIterator[TxnOp]:
+async def _iter_index_fixes(job_space: JobSpace, queue: str) -> AsyncIterator[TxnOp]:
     """Yield operations that add missing index entries and delete stale ones.
 
     Each has a condition, so that it does nothing if a worker has changed the job or written the

@@ -33,7 +33,7 @@ from coord.workers.jobs.operations.old_children import (
 )
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.pipelines.corrections import extract_stage
+from coord.workers.pipelines.adaptation import extract_stage
 from coord.workers.pipelines.dependents import collect_downstream_warnings
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry

@@ -38,7 +38,7 @@ _REMOVED = "it was removed from the definition, with failed jobs"
 
 
 @frozen
-class Correction:
+class Adaptation:
     """A new definition, adapted so that an existing run can continue with it.
 
     Attributes:
@@ -70,7 +70,7 @@ def adapt_definition(
     finished: Collection[str],
     redone: Callable[[Pipeline, Mapping[str, str]], Collection[str]],
     codecs: Codecs | None,
-) -> Correction:
+) -> Adaptation:
     """Adapt the definition `new` to a run that started with the definition `old`.
 
     Args:
@@ -138,7 +138,7 @@ def adapt_definition(
         stages.setdefault(name, Stage(name))
     spec = replace(new, stages=tuple(stages.values()))
     _check_size_and_cycles(spec)
-    return Correction(
+    return Adaptation(
         spec, run, tuple(changed_stages), tuple(outworn_stages), name_map, tuple(replaced_stages)
     )
 
