@@ -1,4 +1,8 @@
-"""The keys that a user may read and write."""
+"""The keys that a user may read and write.
+
+A permission for a range also covers that range under `DECLARATIONS`, with the same access. So the
+declaration of a recipe is protected exactly like the recipe's own keys.
+"""
 
 import re
 from bisect import bisect_right
@@ -6,6 +10,7 @@ from collections.abc import Iterable
 
 from coord.auth.places import SYSTEM
 from coord.auth.records import ROOT, Access, Permission, Role
+from coord.protocol.folders import DECLARATIONS
 
 _FROM_KEY = b"\0"
 _TOP = 64 * b"\xff"  # after all internal keys
@@ -52,6 +57,9 @@ class Rights:
             (permission.access, _span(permission))
             for permission in granted
             if not permission.pattern
+        ]
+        given += [
+            (access, (DECLARATIONS + low, DECLARATIONS + high)) for access, (low, high) in given
         ]
         self._patterns = [
             (permission.access, *_span(permission), _compiled(permission.pattern))

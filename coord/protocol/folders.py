@@ -1,5 +1,8 @@
 """What a folder of keys is, for members and clients alike."""
 
+DECLARATIONS = b"coord.recipes/"
+"""Followed by the prefix of a recipe, the folder in which programs declare that they use it."""
+
 
 def folder_of(key: bytes, depth: int) -> tuple[bytes, bytes]:
     """Return a key up to and with its `depth`-th slash, and the first key after that folder.

@@ -40,3 +40,16 @@ def test_roles_add_up_and_one_that_is_gone_allows_nothing():
     assert not rights.may_read(b"b", b"b\0")
     assert not rights_of(("gone",), known).is_any
     assert rights_of(("root",), known).is_root
+
+
+def test_a_declaration_needs_the_same_access_as_its_recipe():
+    rights = Rights([_read(b"config/a/", b"config/a0"), Permission(Access.WRITE, b"q/", b"q0")])
+
+    def access(prefix: bytes) -> tuple[bool, bool]:
+        span = (b"coord.recipes/" + prefix + b"\0", b"coord.recipes/" + prefix + b"\1")
+        return rights.may_read(*span), rights.may_write(*span)
+
+    assert access(b"config/a/") == (True, False)
+    assert access(b"q/mail/") == (False, True)
+    assert access(b"config/b/") == access(b"config/") == (False, False)
+    assert not Rights([_read(b"coord.recipes/", b"coord.recipes0")]).may_read(b"q/", b"q/\0")
