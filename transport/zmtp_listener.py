@@ -105,8 +105,8 @@ class Listener:
         self._inode = inode_of(self._written)
         self.address = bound_address(self._listening, self._written)
         self._poller = poller
-        self._strangers = RefusalReport(channel.name.lower(), on_refused)
-        self.on_unfit: OnUnfit = lambda connection, fault: self._strangers.report(
+        self._refusals = RefusalReport(channel.name.lower(), on_refused)
+        self.on_unfit: OnUnfit = lambda connection, fault: self._refusals.report(
             fault, connection.remote
         )
         self._scratch = memoryview(bytearray(SCRATCH_BYTES if self._tls else READ_BYTES))
@@ -235,7 +235,7 @@ class Listener:
 
     def _pause_accepting(self, lacking: str, now_ms: float) -> None:
         """Leave connections in the system's queue; trying again at once would be a busy loop."""
-        self._strangers.report(f"not accepted: {lacking} exhausted", "unknown")
+        self._refusals.report(f"not accepted: {lacking} exhausted", "unknown")
         self._accepts_from_ms = now_ms + _ACCEPT_PAUSE_MS
         self._poller.remove(self._listening.fileno())
 
@@ -255,7 +255,7 @@ class Listener:
             self._poller.add(connection.fileno, lambda state: on_ready(connection, state))
         except OSError as error:
             connection.close()  # the system also limits the number of watched descriptors
-            self._strangers.report(f"not accepted: {reason_of(error)}", connection.remote)
+            self._refusals.report(f"not accepted: {reason_of(error)}", connection.remote)
             return
         self._connections[connection.fileno] = connection
         self._flush_one(connection)
@@ -417,15 +417,15 @@ class Listener:
                 if self._tls is None or connection.is_ready:
                     self._read(connection, now_ms)  # data may have arrived that was not read yet
                 if connection.is_silent(now_ms, handshake_ms):
-                    is_stranger = not connection.is_ready
-                    self._end(connection, _MUTE if is_stranger else "")
+                    is_in_handshake = not connection.is_ready
+                    self._end(connection, _MUTE if is_in_handshake else "")
 
     def _end_distrusted(self, withdrawals: int) -> None:
         """End all connections if an authority was removed; those still trusted connect again."""
         if withdrawals != self._withdrawals:
             self._withdrawals = withdrawals
             if self._connections:
-                self._strangers.report(WITHDRAWN, "all connections")
+                self._refusals.report(WITHDRAWN, "all connections")
             for connection in list(self._connections.values()):
                 self._end(connection)
 
@@ -456,7 +456,7 @@ class Listener:
         self._poller.remove(connection.fileno)
         connection.close()
         if reason:
-            self._strangers.report(reason, connection.remote)
+            self._refusals.report(reason, connection.remote)
 
 
 def _shortage_of(error: OSError) -> str:

@@ -81,10 +81,10 @@ def cluster_checks(
     """
     answers = statuses_of(members)
     ours = own_statuses(members)
-    strangers = {foreigner.name: foreigner for foreigner in foreigners(answers)}
-    yield "cluster_ids", _other_clusters(ours, strangers)
+    foreign_nodes = {foreigner.name: foreigner for foreigner in foreigners(answers)}
+    yield "cluster_ids", _other_clusters(ours, foreign_nodes)
     links = Links(ours, facts.listed)
-    yield "contact", with_scope(CONTACT, _silent(members, ours, facts.listed, strangers, links))
+    yield "contact", with_scope(CONTACT, _silent(members, ours, facts.listed, foreign_nodes, links))
     if not ours:
         return
     short_of_cpu = [status.node for status in ours if lacks_cpu(status.machine)]
@@ -178,10 +178,10 @@ def _tolerance(statuses: Sequence[StatusReply], listed: Sequence[MemberState]) -
 
 
 def _other_clusters(
-    ours: Sequence[StatusReply], strangers: Mapping[str, ForeignNode]
+    ours: Sequence[StatusReply], foreign_nodes: Mapping[str, ForeignNode]
 ) -> Iterator[Finding]:
     names = {member.name for status in ours for member in status.members}
-    for name, foreigner in strangers.items():
+    for name, foreigner in foreign_nodes.items():
         advice = "to use it in this cluster, stop it, empty its data folder"
         advice += f", run coord member replace {name}" if name in names else ""
         advice += " and start it as before" if name in names else " and start it with --join"
@@ -192,13 +192,13 @@ def _silent(
     members: Sequence[Member],
     ours: Sequence[StatusReply],
     listed: Sequence[MemberState],
-    strangers: Iterable[str],
+    foreign_nodes: Iterable[str],
     links: Links,
 ) -> Iterator[Finding]:
     """Yield findings about members that do not answer, even if their client address is unknown."""
     known = {member.client: member for status in ours for member in status.members}
     states = {state.name: state for state in listed if state.node}
-    reported_names = {status.name for status in ours} | set(strangers)
+    reported_names = {status.name for status in ours} | set(foreign_nodes)
     for node in links.endings:
         reported_names.add(links.name(node))
         yield error(Subject("member", links.name(node)), links.describe(node))
@@ -316,12 +316,12 @@ def _newcomers(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> It
             )
             yield warning(about, f"has caught up, but has had no vote for {since}: {advice}")
     names = {state.name for state in listed} | {member.name for s in ours for member in s.members}
-    strangers: dict[str, Caller] = {}
+    unknown_callers: dict[str, Caller] = {}
     for call in (*status.callers for status in ours):
         is_late = call.is_refused or call.since_ms > WAITS_MS
         if call.name not in names and not call.cluster and call.ago_ms < CALLED_MS and is_late:
-            strangers[call.name] = call
-    for name in strangers:
+            unknown_callers[call.name] = call
+    for name in unknown_callers:
         text = _turned_away(ours, name).removeprefix(". It ")
         yield warning(Subject("member", name), f"is not a member yet; it {text}")
 

@@ -92,10 +92,10 @@ class Member:
         """Whether the member knows a leader, as it tells everybody who connects."""
         if self._connect is None:
             return bool(self._client.leader)
-        async with self._connect() as stranger:
+        async with self._connect() as anonymous:
             with contextlib.suppress(CoordError):
-                await stranger.status()
-            return bool(stranger.leader)
+                await anonymous.status()
+            return bool(anonymous.leader)
 
     def _refresh_soon(self) -> None:
         self._fresh_until_s = time.monotonic() + _FRESH_S

@@ -77,13 +77,13 @@ async def serve(settings: GatewaySettings, ready: Callable[[str], None]) -> None
         return aio.connect(settings.endpoints, timeout=REQUEST_MS / 1000, **log_in)
 
     # Empty, not missing, which would mean the user in the environment variables.
-    stranger = partial(connect, user="", password="")
-    async with stranger() as client, contextlib.AsyncExitStack() as clients:
+    connect_anonymously = partial(connect, user="", password="")
+    async with connect_anonymously() as client, contextlib.AsyncExitStack() as clients:
         certified = {
             name: await clients.enter_async_context(connect(user=name, password=password))
             for name, password in settings.cert_users.items()
         }
-        member = Member(client, settings.member, stranger)
+        member = Member(client, settings.member, connect_anonymously)
         await first_of(ending.wait(), _met(member, [client, *certified.values()]))
         if not ending.is_set():
             callers = Callers(client, member, connect, certified=certified)

@@ -24,7 +24,7 @@ from coord.protocol.requests import ErrorReply, Range, RangeReply, ReadOp, Txn
 from coord.store.state_machine import Store
 from coord.transport.base import ClientListener
 
-STRANGER = "log in with a user and a password; this client may be too old for that"
+LOGIN_NEEDED_TEXT = "log in with a user and a password; this client may be too old for that"
 """The message for clients that do not know the error code."""
 
 _SESSIONS_MAX = 2 * limits.CLIENTS_MAX  # then the oldest connection must log in again
@@ -217,7 +217,7 @@ class Guard:
             return wish, None
         identity = self.identity(route)
         if self.policy.is_on and identity == ANONYMOUS:
-            return wish, ErrorReply(int(ErrorCode.LOG_IN_NEEDED), STRANGER)
+            return wish, ErrorReply(int(ErrorCode.LOG_IN_NEEDED), LOGIN_NEEDED_TEXT)
         rights = self.policy.rights(identity)
         lacking = missing(rights, wish, _no_keys)
         return narrowed(wish), refusal(identity, lacking) if lacking else None

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from coord.errors import CoordError, ErrorCode
 from coord.node.clients.backup_feed import BackupFeed
 from coord.node.clients.fetches import Fetches
-from coord.node.clients.guard import STRANGER, Guard
+from coord.node.clients.guard import LOGIN_NEEDED_TEXT, Guard
 from coord.node.clients.hasher import Hasher, HashOp, first_hash_op
 from coord.node.clients.long_reads import LongReads
 from coord.node.clients.outbox import Outbox
@@ -169,7 +169,7 @@ class ReadServer:
         """Answer what the user may read, and the rest with errors."""
         ops = self._guard.authorize_reads(read.route, read.ops, self._applier.store)
         if ops is None:
-            self._reject(read, ErrorCode.LOG_IN_NEEDED, STRANGER)
+            self._reject(read, ErrorCode.LOG_IN_NEEDED, LOGIN_NEEDED_TEXT)
         else:
             self.answer(attrs.evolve(read, ops=ops, is_judged=True))
 

@@ -36,7 +36,7 @@ class AuthorizedWrites:
 
     allowed: WriteBatch
     """To be proposed now, together."""
-    strangers: WriteBatch
+    unauthenticated: WriteBatch
     """Refused frames, whose connections must log in (again)."""
     held: WriteBatch
     """To be checked again once earlier proposals are applied."""
@@ -87,7 +87,7 @@ class WriteAuthorizer:
             if is_open and frame.writer != INTERNAL_WRITER:
                 policy = self._guard.policy
                 if policy.is_on and not policy.knows(identity):
-                    screened.strangers.add(encoded, frame, origin, identity)
+                    screened.unauthenticated.add(encoded, frame, origin, identity)
                     continue
                 judged = self._authorize(frame, identity, store, applied)
             if judged is None or not is_open:

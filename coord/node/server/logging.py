@@ -73,7 +73,7 @@ def report_to(log: structlog.typing.FilteringBoundLogger, clock: Clock) -> Repor
 
     def report(event: str, fields: Mapping[str, object]) -> None:
         nonlocal window_ms, count
-        # Strangers choose some of these texts, and the log has colours of its own.
+        # Unknown peers choose some of these texts, and the log has colours of its own.
         fields = {
             name: escaped(field_value) if isinstance(field_value, str) else field_value
             for name, field_value in fields.items()
