@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 import attrs
 
+from coord.auth.permission_set import NOBODY, PermissionSet, permissions_of_roles
 from coord.auth.places import PASSWORDS, ROLES, STAMP, TOKENS, USERS
 from coord.auth.records import (
     NamedToken,
@@ -16,7 +17,6 @@ from coord.auth.records import (
     users,
     verifiers,
 )
-from coord.auth.rights import NOBODY, Rights, rights_of
 from coord.auth.scram import unknown_user
 from coord.errors import ProtocolError
 from coord.protocol.model import KeyValue
@@ -36,8 +36,8 @@ class Identity:
 
 ANONYMOUS = Identity()
 
-EVERYBODY = Rights((), is_root=True)
-"""Everybody's rights while log-ins are not required."""
+EVERYBODY = PermissionSet((), is_root=True)
+"""Everybody's permissions while log-ins are not required."""
 
 
 class Policy:
@@ -57,7 +57,7 @@ class Policy:
         self._tokens: dict[str, NamedToken] = {}
         self.secret = b""
         """Random bytes that are stored with the first user or role, and never change."""
-        self._rights: dict[str, Rights] = {}
+        self._permissions: dict[str, PermissionSet] = {}
         for kv in kvs:
             self._take(kv)
         self._unrevoked = frozenset(self._tokens.values())
@@ -105,18 +105,18 @@ class Policy:
         is_valid = token and (token.user, token.edition) == (user, self.edition(user))
         return token if is_valid else None
 
-    def rights(self, identity: Identity) -> Rights:
-        """Return the current rights of a log-in; none if its user was deleted or created again."""
+    def permissions(self, identity: Identity) -> PermissionSet:
+        """Return what a login may do now; nothing if its user was deleted or created again."""
         if not self.is_on:
             return EVERYBODY
         name = identity.name
         user = self._users.get(name)
         if user is None or user.edition != identity.edition:
             return NOBODY
-        rights = self._rights.get(name)
-        if rights is None:
-            rights = self._rights[name] = rights_of(user.roles, self._roles)
-        return rights
+        permissions = self._permissions.get(name)
+        if permissions is None:
+            permissions = self._permissions[name] = permissions_of_roles(user.roles, self._roles)
+        return permissions
 
     def verifier(self, name: str) -> Verifier:
         """Return the data for checking a password; without one, data that never matches."""

@@ -9,6 +9,7 @@ check applies to the request as it would be executed: see places.narrowed.
 from collections.abc import Callable, Collection
 from typing import Any
 
+from coord.auth.permission_set import PermissionSet, sequence_span, span_of
 from coord.auth.places import (
     PASSWORDS,
     STAMP,
@@ -16,7 +17,6 @@ from coord.auth.places import (
     is_system,
     narrowed,
 )
-from coord.auth.rights import Rights, sequence_span, span_of
 from coord.protocol.expansion import expand
 from coord.protocol.frames import WatchCreate
 from coord.protocol.requests import (
@@ -57,140 +57,140 @@ _HIDDEN = "passwords cannot be read"
 _BY_ITSELF = "users and roles are changed by a transaction that also writes the stamp"
 
 
-def missing(rights: Rights, op: Any, keys_of: KeysOf) -> str:
+def missing(permissions: PermissionSet, op: Any, keys_of: KeysOf) -> str:
     """Return the missing permission for a request; empty if it is allowed.
 
     Args:
-        rights: the user's.
+        permissions: the user's.
         op: any request.
         keys_of: returns the keys of a lease.
     """
     if type(op) is Put and not (op.lease or op.prev_kv or op.sequence or op.same_sequence):
-        return "" if rights.may_write(op.key, op.key + b"\0") else _lacks("write", op.key)
+        return "" if permissions.may_write(op.key, op.key + b"\0") else _lacks("write", op.key)
     rule = RULES.get(type(op))
     if rule is None:
-        return "" if rights.is_root else f"the role root, for {type(op).__name__}"
-    return rule(rights, op, keys_of)
+        return "" if permissions.is_root else f"the role root, for {type(op).__name__}"
+    return rule(permissions, op, keys_of)
 
 
 # --- keys ---------------------------------------------------------------------------------------
 
 
-def _read(rights: Rights, key: bytes, range_end: bytes) -> str:
+def _read(permissions: PermissionSet, key: bytes, range_end: bytes) -> str:
     low, high = span_of(key, range_end)
     if high > PASSWORDS and low < _PASSWORDS_END:
         return _HIDDEN
-    return "" if rights.may_read(low, high) else _lacks("read", key, range_end)
+    return "" if permissions.may_read(low, high) else _lacks("read", key, range_end)
 
 
-def _write(rights: Rights, key: bytes, range_end: bytes = b"") -> str:
+def _write(permissions: PermissionSet, key: bytes, range_end: bytes = b"") -> str:
     low, high = span_of(key, range_end)
-    return "" if rights.may_write(low, high) else _lacks("write", key, range_end)
+    return "" if permissions.may_write(low, high) else _lacks("write", key, range_end)
 
 
-def _put(rights: Rights, op: Put, keys_of: KeysOf) -> str:
+def _put(permissions: PermissionSet, op: Put, keys_of: KeysOf) -> str:
     if op.sequence or op.same_sequence:
-        lacking = "" if rights.may_append(op.key) else _lacks("write", *sequence_span(op.key))
+        lacking = "" if permissions.may_append(op.key) else _lacks("write", *sequence_span(op.key))
         if op.claimed_from and not lacking:
-            lacking = _write(rights, *sequence_span(op.claimed_from))
+            lacking = _write(permissions, *sequence_span(op.claimed_from))
     else:
-        lacking = _write(rights, op.key)
+        lacking = _write(permissions, op.key)
     if op.prev_kv and not lacking:
-        lacking = _read(rights, op.key, b"")
-    return lacking or (_lease(rights, op.lease, keys_of) if op.lease else "")
+        lacking = _read(permissions, op.key, b"")
+    return lacking or (_lease(permissions, op.lease, keys_of) if op.lease else "")
 
 
-def _delete(rights: Rights, op: DeleteRange, _keys_of: KeysOf) -> str:
+def _delete(permissions: PermissionSet, op: DeleteRange, _keys_of: KeysOf) -> str:
     op = narrowed(op)
-    lacking = _write(rights, op.key, op.range_end)
+    lacking = _write(permissions, op.key, op.range_end)
     if op.prev_kv and not lacking:
-        lacking = _read(rights, op.key, op.range_end)
+        lacking = _read(permissions, op.key, op.range_end)
     return lacking
 
 
-def _range(rights: Rights, op: Any, _keys_of: KeysOf) -> str:
+def _range(permissions: PermissionSet, op: Any, _keys_of: KeysOf) -> str:
     op = narrowed(op)
-    return _read(rights, op.key, op.range_end)
+    return _read(permissions, op.key, op.range_end)
 
 
-def _txn(rights: Rights, op: Txn, keys_of: KeysOf) -> str:
+def _txn(permissions: PermissionSet, op: Txn, keys_of: KeysOf) -> str:
     for compare in op.compare:
-        if lacking := _range(rights, compare, keys_of):
+        if lacking := _range(permissions, compare, keys_of):
             return lacking
     for step in (*op.success, *op.failure):
-        if lacking := missing(rights, step, keys_of):
+        if lacking := missing(permissions, step, keys_of):
             return lacking
     return ""
 
 
-def _for_each(rights: Rights, op: ForEach, keys_of: KeysOf) -> str:
-    return "" if rights.is_root else _txn(rights, expand(op), keys_of)
+def _for_each(permissions: PermissionSet, op: ForEach, keys_of: KeysOf) -> str:
+    return "" if permissions.is_root else _txn(permissions, expand(op), keys_of)
 
 
-def _claim(rights: Rights, op: Claim, keys_of: KeysOf) -> str:
+def _claim(permissions: PermissionSet, op: Claim, keys_of: KeysOf) -> str:
     for prefix in (op.source, op.target):
         if SYSTEM.startswith(prefix):
             return f"a longer prefix than {_shown(prefix)}"
-        if lacking := _write(rights, prefix, _end(prefix)):
+        if lacking := _write(permissions, prefix, _end(prefix)):
             return lacking
-    return _read(rights, op.source, _end(op.source)) or _lease(rights, op.lease, keys_of)
+    return _read(permissions, op.source, _end(op.source)) or _lease(permissions, op.lease, keys_of)
 
 
-def _give_back(rights: Rights, op: GiveBack, _keys_of: KeysOf) -> str:
-    return _write(rights, op.key)
+def _give_back(permissions: PermissionSet, op: GiveBack, _keys_of: KeysOf) -> str:
+    return _write(permissions, op.key)
 
 
 # --- leases and the rest ------------------------------------------------------------------------
 
 
-def _lease(rights: Rights, lease: int, keys_of: KeysOf) -> str:
+def _lease(permissions: PermissionSet, lease: int, keys_of: KeysOf) -> str:
     """Ending a lease deletes its keys, so the user must be allowed to write all of them."""
-    if rights.is_root:
+    if permissions.is_root:
         return ""
     for key in keys_of(lease):
-        if lacking := _write(rights, key):
-            if _read(rights, key, b""):  # the request did not name it, so the refusal must not
+        if lacking := _write(permissions, key):
+            if _read(permissions, key, b""):  # the request did not name it, so the refusal must not
                 return "write access to all keys of the lease"
             return f"{lacking}, which is attached to the same lease"
     return ""
 
 
-def _revoke(rights: Rights, op: LeaseRevoke, keys_of: KeysOf) -> str:
-    return _anything(rights, op, keys_of) or _lease(rights, op.lease, keys_of)
+def _revoke(permissions: PermissionSet, op: LeaseRevoke, keys_of: KeysOf) -> str:
+    return _anything(permissions, op, keys_of) or _lease(permissions, op.lease, keys_of)
 
 
-def _time_to_live(rights: Rights, op: LeaseTimeToLive, keys_of: KeysOf) -> str:
-    if op.keys and not rights.is_root:
+def _time_to_live(permissions: PermissionSet, op: LeaseTimeToLive, keys_of: KeysOf) -> str:
+    if op.keys and not permissions.is_root:
         for key in keys_of(op.lease):
-            if _read(rights, key, b""):
+            if _read(permissions, key, b""):
                 return "read access to all keys of the lease"
-    return _anything(rights, op, keys_of)
+    return _anything(permissions, op, keys_of)
 
 
-def _anything(rights: Rights, _op: object, _keys_of: KeysOf) -> str:
+def _anything(permissions: PermissionSet, _op: object, _keys_of: KeysOf) -> str:
     """Allow every user who has a role."""
-    return "" if rights.is_any else "a role"
+    return "" if permissions.is_any else "a role"
 
 
-def _all_keys(rights: Rights, _op: object, _keys_of: KeysOf) -> str:
-    return "" if rights.may_read(b"", SYSTEM) else "read access to all keys"
+def _all_keys(permissions: PermissionSet, _op: object, _keys_of: KeysOf) -> str:
+    return "" if permissions.may_read(b"", SYSTEM) else "read access to all keys"
 
 
-def _hash_slice(rights: Rights, op: HashSlice, keys_of: KeysOf) -> str:
+def _hash_slice(permissions: PermissionSet, op: HashSlice, keys_of: KeysOf) -> str:
     rule = _anything if op.sealed else _all_keys
-    return rule(rights, op, keys_of)
+    return rule(permissions, op, keys_of)
 
 
-def _root(rights: Rights, op: object, _keys_of: KeysOf) -> str:
-    return "" if rights.is_root else f"the role root, for {type(op).__name__}"
+def _root(permissions: PermissionSet, op: object, _keys_of: KeysOf) -> str:
+    return "" if permissions.is_root else f"the role root, for {type(op).__name__}"
 
 
-def _nothing(_rights: Rights, _op: object, _keys_of: KeysOf) -> str:
+def _nothing(_permissions: PermissionSet, _op: object, _keys_of: KeysOf) -> str:
     """Require no permission at all."""
     return ""
 
 
-RULES: dict[type, Callable[[Rights, Any, KeysOf], str]] = {
+RULES: dict[type, Callable[[PermissionSet, Any, KeysOf], str]] = {
     Put: _put,
     DeleteRange: _delete,
     Range: _range,

@@ -1,4 +1,4 @@
-"""The caller of a request, with its rights and the answering member."""
+"""The caller of a request, with its permissions and the answering member."""
 
 import asyncio
 import contextlib
@@ -62,7 +62,7 @@ class Caller:
     """What a service needs to serve the calls of one user."""
 
     client: Client
-    """A client with the rights of the caller."""
+    """A client with the permissions of the caller."""
     member: Member
     log_in: Callable[[str, str], Awaitable[str]]
     """Returns a token for a user and a password."""

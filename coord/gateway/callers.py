@@ -1,7 +1,7 @@
-"""The callers of the gateway: one client of the cluster per log-in, with the rights of its user.
+"""The callers of the gateway: one cluster client per login, with the permissions of its user.
 
-A request without a token uses a client without a log-in: the gateway has no rights of its own. The
-tokens are the cluster's (coord.auth.tokens), so every gateway accepts those of all others.
+A request without a token uses a client without a log-in: the gateway has no permissions of its own.
+The tokens are the cluster's (coord.auth.tokens), so every gateway accepts those of all others.
 """
 
 import asyncio

@@ -7,8 +7,8 @@ Programs that declare the same thing share the keys under `coord.recipes/PREFIX\
     running/LEASE  one for each running program, under its session
 
 The first two have a lease of a week, which programs renew daily. Members apply a user's permissions
-for PREFIX to these keys too (`coord/auth/rights.py`). Declaring is best effort: it never raises an
-error of the cluster, and a recipe works the same without it.
+for PREFIX to these keys too (`coord/auth/permission_set.py`). Declaring is best effort: it never
+raises an error of the cluster, and a recipe works the same without it.
 
 Cost: a read and three writes at the start, two writes at the end, and a renewal every 20 s.
 """

@@ -7,8 +7,8 @@ from typing import cast
 from attrs import frozen
 from msgspec.structs import replace
 
+from coord.auth.permission_set import PermissionSet, span_of
 from coord.auth.records import ROOT, Access, Permission, RoleRecipe
-from coord.auth.rights import Rights, span_of
 from coord.client.auth import RoleInfo, UserInfo
 from coord.client.ops import prefix_end
 from coord.doctor.finding import Finding, Subject, error, note, warning
@@ -117,9 +117,9 @@ def unwatched_builds(facts: RoleFacts, places: Places, builds: Builds) -> Iterat
         role = next((name for name in user.roles if name in worker_roles), None)
         if role is None or ROOT in user.roles:
             continue
-        rights = Rights([*granted.get(name, ()) for name in user.roles])
+        permission_set = PermissionSet([*granted.get(name, ()) for name in user.roles])
         for prefix in (LISTED, *listed):
-            if not rights.may_read(prefix, prefix_end(prefix)):
+            if not permission_set.may_read(prefix, prefix_end(prefix)):
                 builds_text = "any build" if prefix == LISTED else "that build"
                 text = (
                     f"may not read {_decode_key(prefix)}, "
@@ -147,9 +147,9 @@ def _check_user(
         low < prefix_end(places.queues) and places.queues < high for low, high in writable_ranges
     ):
         return
-    rights = Rights(permissions)
+    permission_set = PermissionSet(permissions)
     about = Subject("user", user.name)
-    if not rights.may_read(places.quotas, prefix_end(places.quotas)):
+    if not permission_set.may_read(places.quotas, prefix_end(places.quotas)):
         role = shlex.quote(user.roles[0]) if len(user.roles) == 1 else "ROLE"
         grant = f"coord role grant {role} read --prefix {shlex.quote(_decode_key(places.quotas))}"
         yield error(about, f"may not read the quotas, so it cannot add or run jobs; run {grant}")
@@ -157,7 +157,7 @@ def _check_user(
     if unreadable_prefixes := [
         _decode_key(prefix)
         for prefix in optional
-        if not rights.readable(prefix, prefix_end(prefix))
+        if not permission_set.readable(prefix, prefix_end(prefix))
     ]:
         text = "its requests to change jobs are rejected once, and then retried without those keys"
         yield note(

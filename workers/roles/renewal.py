@@ -19,8 +19,8 @@ from importlib.metadata import entry_points
 from attrs import frozen
 from msgspec.structs import replace
 
+from coord.auth.permission_set import span_of
 from coord.auth.records import Access, Permission, RoleRecipe
-from coord.auth.rights import span_of
 from coord.client.auth import RoleInfo
 from coord.client.ops import prefix_end
 from coord.errors import Misuse

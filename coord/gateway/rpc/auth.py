@@ -14,7 +14,7 @@ _ACCESS = {0: "read", 1: "write", 2: "readwrite"}  # by permType
 
 
 class Auth:
-    """Calls `client.auth` with the rights of the caller."""
+    """Calls `client.auth` with the permissions of the caller."""
 
     async def auth_enable(self, request: Message, caller: Caller) -> Message:
         """Require all clients to log in.

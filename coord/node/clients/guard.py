@@ -11,10 +11,10 @@ from collections.abc import Callable, Collection
 import attrs
 
 from coord.auth import scram, tokens
+from coord.auth.permission_set import PermissionSet
 from coord.auth.places import ROLES, STAMP, USERS, is_system, narrowed, narrowed_op
 from coord.auth.policy import ANONYMOUS, Identity, Policy
 from coord.auth.records import Verifier
-from coord.auth.rights import Rights
 from coord.auth.rules import missing
 from coord.errors import ErrorCode
 from coord.protocol import limits
@@ -183,17 +183,17 @@ class Guard:
         identity = self.identity(route)
         if self.policy.is_on and identity == ANONYMOUS:
             return None
-        rights = self.policy.rights(identity)
-        return tuple(self._authorize_read(identity, rights, op, store) for op in ops)
+        permissions = self.policy.permissions(identity)
+        return tuple(self._authorize_read(identity, permissions, op, store) for op in ops)
 
     def _authorize_read(
-        self, identity: Identity, rights: Rights, op: ReadOp | ErrorReply, store: Store
+        self, identity: Identity, permissions: PermissionSet, op: ReadOp | ErrorReply, store: Store
     ) -> ReadOp | ErrorReply:
         if isinstance(op, ErrorReply) or self._is_own(identity, op):
             return op
-        lacking = missing(rights, op, store.lease_keys)
-        if not lacking and isinstance(op, Range) and op.claimed and not rights.is_root:
-            lacking = _missing_for_claimed(rights, op, store)
+        lacking = missing(permissions, op, store.lease_keys)
+        if not lacking and isinstance(op, Range) and op.claimed and not permissions.is_root:
+            lacking = _missing_for_claimed(permissions, op, store)
         if lacking:
             return refusal(identity, lacking)
         if isinstance(op, Range):
@@ -218,8 +218,8 @@ class Guard:
         identity = self.identity(route)
         if self.policy.is_on and identity == ANONYMOUS:
             return wish, ErrorReply(int(ErrorCode.LOG_IN_NEEDED), LOGIN_NEEDED_TEXT)
-        rights = self.policy.rights(identity)
-        lacking = missing(rights, wish, _no_keys)
+        permissions = self.policy.permissions(identity)
+        lacking = missing(permissions, wish, _no_keys)
         return narrowed(wish), refusal(identity, lacking) if lacking else None
 
 
@@ -229,11 +229,11 @@ def refusal(identity: Identity, lacking: str) -> ErrorReply:
     return ErrorReply(int(ErrorCode.PERMISSION_DENIED), who)
 
 
-def _missing_for_claimed(rights: Rights, op: Range, store: Store) -> str:
+def _missing_for_claimed(permissions: PermissionSet, op: Range, store: Store) -> str:
     """Return the missing permission to see a claimed key at its current name."""
     reply = store.read(op)
     for kv in getattr(reply, "kvs", ()):
-        if lacking := missing(rights, Range(kv.key), _no_keys):
+        if lacking := missing(permissions, Range(kv.key), _no_keys):
             return lacking
     return ""
 

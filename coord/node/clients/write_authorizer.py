@@ -120,7 +120,7 @@ class WriteAuthorizer:
         self, frame: WriteFrame, identity: Identity, store: Store, applied: int
     ) -> WriteFrame | None:
         """Return the permitted form of a frame, often the same; None: check it later."""
-        rights = self._guard.policy.rights(identity)
+        permissions = self._guard.policy.permissions(identity)
 
         def keys_of(lease: int) -> Collection[bytes]:
             return self._keys_of(lease, identity.name, store, applied)
@@ -129,7 +129,7 @@ class WriteAuthorizer:
         try:
             for op in frame.ops:
                 self._named.clear()
-                lacking = missing(rights, op, keys_of)
+                lacking = missing(permissions, op, keys_of)
                 if lacking:
                     denied = refusal(identity, lacking)
                     ops.append(Invalid(denied.code, denied.detail))

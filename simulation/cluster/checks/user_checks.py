@@ -7,9 +7,9 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
+from coord.auth.permission_set import PermissionSet
 from coord.auth.places import is_system
 from coord.auth.policy import Identity, Policy
-from coord.auth.rights import Rights
 from coord.auth.rules import missing
 from coord.errors import ErrorCode
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
@@ -41,15 +41,15 @@ class Policies:
                 self._revisions.append(revision)
                 self._policies.append(Policy(kept.values()))
 
-    def rights(self, name: str, revision: int) -> Rights:
+    def permissions(self, name: str, revision: int) -> PermissionSet:
         """Return the permissions of a user at a revision."""
-        return _rights(self._policies[bisect_right(self._revisions, revision) - 1], name)
+        return _permissions(self._policies[bisect_right(self._revisions, revision) - 1], name)
 
-    def rights_between(self, name: str, first: int, last: int) -> Iterable[Rights]:
+    def permissions_between(self, name: str, first: int, last: int) -> Iterable[PermissionSet]:
         """Return the permissions that a user had at any time between two revisions."""
         start = bisect_right(self._revisions, first) - 1
         end = bisect_right(self._revisions, last)
-        return (_rights(policy, name) for policy in self._policies[start:end])
+        return (_permissions(policy, name) for policy in self._policies[start:end])
 
 
 def check_users(
@@ -82,7 +82,7 @@ def check_users(
                     _check_write(call, effect, policies, replay)
                     counts["allowed"] += 1
         elif isinstance(call.reply, RangeReply):
-            _demand(call, policies.rights(call.client, call.reply.revision))
+            _demand(call, policies.permissions(call.client, call.reply.revision))
     times_ms = [seen_ms.get(revision, 0.0) for revision in range(max(seen_ms, default=0) + 1)]
     for name, record in watches:
         for (events, _), told_ms in zip(record.batches, record.told_ms, strict=True):
@@ -96,31 +96,31 @@ def _check_event(name: str, event: Event, newest: int, policies: Policies) -> No
     """Check that a watch's user could read its events when they were sent, or just before."""
     seen = Range(event.kv.key)
     event_revision = event.kv.mod_revision
-    known = policies.rights_between(name, event_revision, max(event_revision, newest))
-    if all(missing(rights, seen, _no_keys) for rights in known):
+    known = policies.permissions_between(name, event_revision, max(event_revision, newest))
+    if all(missing(permissions, seen, _no_keys) for permissions in known):
         raise Violation(f"users: a watch of {name} was told of {event}")
 
 
 def _check_write(call: Call, effect: Effect, policies: Policies, replay: Replay) -> None:
-    rights = policies.rights(call.client, effect.revision_before)
-    _demand(call, rights)
+    permissions = policies.permissions(call.client, effect.revision_before)
+    _demand(call, permissions)
     if isinstance(call.op, LeaseRevoke):
         for revision in range(effect.revision_before + 1, effect.revision_after + 1):
             for event in replay.events.get(revision, ()):
                 key = event.kv.key
-                if event.cause is Cause.REVOKED and not rights.may_write(key, key + b"\0"):
+                if event.cause is Cause.REVOKED and not permissions.may_write(key, key + b"\0"):
                     raise Violation(f"users: {call} took {key!r} along, which was not theirs")
 
 
-def _demand(call: Call, rights: Rights) -> None:
-    lacking = missing(rights, call.op, _no_keys)
+def _demand(call: Call, permissions: PermissionSet) -> None:
+    lacking = missing(permissions, call.op, _no_keys)
     if lacking:
         raise Violation(f"users: {call} was carried out without {lacking}")
 
 
-def _rights(policy: Policy, name: str) -> Rights:
+def _permissions(policy: Policy, name: str) -> PermissionSet:
     edition = policy.edition(name)
-    return policy.rights(Identity() if edition is None else Identity(name, edition))
+    return policy.permissions(Identity() if edition is None else Identity(name, edition))
 
 
 def _no_keys(_lease: int) -> Collection[bytes]:

@@ -171,7 +171,7 @@ async def services(request: Request, prefix: str = "", after: After = "") -> Ser
             )
     return ServicePage(
         instances=instances,
-        is_partial=not space.rights.may_read(low, high),
+        is_partial=not space.permissions.may_read(low, high),
         after=after,
     )
 

@@ -17,6 +17,7 @@ from coord.workers.actions import schedule_runs
 from coord.workers.actions.approvals import with_schedule_approvals
 from coord.workers.actions.plan import Plan
 from coord.workers.actions.schedule_runs import describe_schedule, describe_sending
+from coord.workers.console.allowed_actions import offered_functions
 from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
 from coord.workers.console.job_options import Settings
@@ -30,7 +31,6 @@ from coord.workers.console.responses import (
     read_request_catalog,
     rounding_warnings,
 )
-from coord.workers.console.rights import offered_functions
 from coord.workers.console.schedule_answers import (
     ChangedSetting,
     ScheduleDetails,

@@ -6,13 +6,13 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from coord.version import VERSION
+from coord.workers.console.allowed_actions import Allowed, find_allowed_actions
 from coord.workers.console.bearer import bearer_token
 from coord.workers.console.console import console_of, cookie_name, csrf_cookie_name, token_of
 from coord.workers.console.operation import (
     operation,
 )
 from coord.workers.console.responses import get, json_response, post, read_body
-from coord.workers.console.rights import Allowed, find_rights
 
 
 class LogIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -56,7 +56,7 @@ def _set_cookie(request: Request, response: Response, name: str, value: str) -> 
 @operation("GET /rights")
 async def show_rights(request: Request) -> Allowed:
     """Return the changes that the user may make, with any restriction to certain queues."""
-    return await find_rights(console_of(request))
+    return await find_allowed_actions(console_of(request))
 
 
 async def log_in(request: Request) -> Response:

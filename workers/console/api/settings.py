@@ -71,7 +71,7 @@ async def list_setting_edits(request: Request, key: str = "") -> list[SettingEdi
     """Return the edits of the setting with this `key`, newest first; none for other keys."""
     space = await KeySpace.of(console_of(request).jobs)
     raw_key = parse_key(key)
-    may_write = space.rights.may_write(raw_key, ops.key_after(raw_key))
+    may_write = space.permissions.may_write(raw_key, ops.key_after(raw_key))
     edits = []
     with if_permitted():
         edits = await _read_setting_edits(SettingHistory(space.client, raw_key)) if key else []

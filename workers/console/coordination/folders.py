@@ -57,7 +57,7 @@ async def list_folder(space: KeySpace, prefix: bytes, start: bytes, limit: int) 
         prefix=key_text(prefix),
         entries=[entry for entry in entries if entry],
         count=await space.count(low, high),
-        is_partial=not space.rights.may_read(low, high),
+        is_partial=not space.permissions.may_read(low, high),
         after=key_text(names[limit]) if len(names) > limit else "",
     )
 

@@ -8,8 +8,8 @@ from typing import Self, cast
 
 from attrs import frozen
 
+from coord.auth.permission_set import PermissionSet, span_of
 from coord.auth.places import SYSTEM
-from coord.auth.rights import Rights, span_of
 from coord.client import ops
 from coord.client.client import Client
 from coord.protocol.model import KeyValue
@@ -31,18 +31,20 @@ class KeySpace:
     """A view of the store that is restricted to the keys that one user may read."""
 
     client: Client
-    rights: Rights
+    permissions: PermissionSet
     places: Places
 
     @classmethod
     async def of(cls, jobs: JobStore) -> Self:
         """Return the key space of a job store's user."""
-        rights = Rights(await permissions_of(jobs.client), is_root=not await user_of(jobs.client))
-        return cls(cast("Client", jobs.client), rights, jobs.places)
+        permissions = PermissionSet(
+            await permissions_of(jobs.client), is_root=not await user_of(jobs.client)
+        )
+        return cls(cast("Client", jobs.client), permissions, jobs.places)
 
     def spans(self, low: bytes, high: bytes) -> list[Span]:
         """Return the readable parts of a range."""
-        return self.rights.readable(low, min(high, SYSTEM))
+        return self.permissions.readable(low, min(high, SYSTEM))
 
     async def read(
         self, low: bytes, high: bytes, limit: int, *, keys_only: bool = True

@@ -86,7 +86,7 @@ async def list_locks(space: KeySpace, prefix: bytes, start: bytes) -> LockPage:
     return LockPage(
         locks=[lock for lock in locks if lock.held is None or lock.count],
         builds=builds_json(builds, WallTimer().now_unix_ms()),
-        is_partial=not space.rights.may_read(low, high),
+        is_partial=not space.permissions.may_read(low, high),
         after=key_text(after),
     )
 
@@ -122,7 +122,7 @@ async def _read_lock(space: KeySpace, line: Line) -> ListedLock:
     contenders = sorted(
         (kv for kv in kvs if _identify_lock(kv) == line), key=lambda kv: kv.create_revision
     )
-    is_complete = len(kvs) <= SCANNED_MAX and space.rights.may_read(*span)
+    is_complete = len(kvs) <= SCANNED_MAX and space.permissions.may_read(*span)
     holder_count = await _count_holders(space, line, contenders) if is_complete else None
     return ListedLock(
         prefix=key_text(line.prefix),

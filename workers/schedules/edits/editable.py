@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
+from coord.auth.permission_set import PermissionSet, span_of
 from coord.auth.records import Permission
-from coord.auth.rights import Rights, span_of
 from coord.client import ops
 from coord.workers.schedules.keys import SchedulePlaces
 
@@ -13,16 +13,18 @@ def find_editable_names(permissions: Sequence[Permission], places: SchedulePlace
 
     The result is empty for a user who may edit all schedules, or none.
     """
-    rights = Rights(permissions)
-    if rights.may_write(places.space.schedules, ops.prefix_end(places.space.schedules)):
+    permission_set = PermissionSet(permissions)
+    if permission_set.may_write(places.space.schedules, ops.prefix_end(places.space.schedules)):
         return []
     names = set()
     for permission in permissions:
         name = permission.key.removeprefix(places.specs).decode(errors="replace")
         keys = (places.spec(name), places.state(name))
-        if permission.key.startswith(places.specs) and rights.may_append(places.history(name)):
-            if all(rights.may_write(key, ops.prefix_end(key)) for key in keys):
+        if permission.key.startswith(places.specs) and permission_set.may_append(
+            places.history(name)
+        ):
+            if all(permission_set.may_write(key, ops.prefix_end(key)) for key in keys):
                 names.add(f"{name}*")
-            elif all(rights.may_write(*span_of(key, b"")) for key in keys):
+            elif all(permission_set.may_write(*span_of(key, b"")) for key in keys):
                 names.add(name)
     return sorted(names)

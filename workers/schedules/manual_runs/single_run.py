@@ -521,8 +521,8 @@ async def _start(
     leftover_children = await find_leftover_children(job_space, name, interval)
     # `if_permitted` skips the block on a permission error, and the steward is then asked to start
     # the run. That fallback is not used for a single stage, or to continue recorded steps.
-    needs_own_rights = interval.stage or (interval.continues and not interval.without_steps)
-    with nullcontext() if needs_own_rights else if_permitted():
+    needs_own_permissions = interval.stage or (interval.continues and not interval.without_steps)
+    with nullcontext() if needs_own_permissions else if_permitted():
         if decision.retry or not interval.continues:
             start_txn = run_now(
                 context.places,

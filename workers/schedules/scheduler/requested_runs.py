@@ -208,7 +208,7 @@ async def _write_request(
     state: bytes,
     guards: Sequence[Compare],
 ) -> int:
-    """Write a request with proof of edit rights; return its revision, or 0 if a guard fails."""
+    """Write a request with proof of edit access; return its revision, or 0 if a guard fails."""
     proof = ops.put(SchedulePlaces(job_space.places).state(name), state)
 
     async def write() -> int:

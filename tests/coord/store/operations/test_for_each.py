@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from coord.auth.permission_set import PermissionSet
 from coord.auth.records import Access, Permission
-from coord.auth.rights import Rights
 from coord.auth.rules import missing
 from coord.errors import ErrorCode
 from coord.node.clients.growth import GrowthFilter
@@ -28,7 +28,7 @@ from simulation.cluster.harness.lone_node import LoneNode
 from simulation.cluster.harness.store_ops import Draws
 
 GOLDEN = Path(__file__).parents[3] / "golden"
-RIGHTS = Rights(
+PERMISSIONS = PermissionSet(
     [Permission(Access.READWRITE, b"a", b"r"), Permission(Access.WRITE, b"r", b"s", b"r/1*")]
 )
 encode = msgspec.msgpack.encode
@@ -46,7 +46,7 @@ def meaning(op: Any, reply: Any) -> Any:
 
 def verdicts(feed: Feed, op: Any) -> list[object]:
     alarms = (GrowthFilter(feed.store, each).allows(op, False) for each in AlarmLevel)
-    return [check_write(op), missing(RIGHTS, op, feed.store.lease_keys), *alarms]
+    return [check_write(op), missing(PERMISSIONS, op, feed.store.lease_keys), *alarms]
 
 
 @pytest.mark.parametrize("seed", range(12))

@@ -69,7 +69,7 @@ def test_a_role_for_one_schedule_resends_only_its_own_occurrences(tmp_path):
         counts = await jobs.counts("mail")
         assert (counts[State.READY], counts[State.DEAD]) == (1, 0)
         console = SimpleNamespace(cluster_user="mia", jobs=JobStore(mia), schedules=store)
-        assert await rights.offered_functions(console, {"s", "other"}) == {"s"}
+        assert await allowed_actions.offered_functions(console, {"s", "other"}) == {"s"}
 
     async def with_steward(endpoints):
         async with (
@@ -80,7 +80,7 @@ def test_a_role_for_one_schedule_resends_only_its_own_occurrences(tmp_path):
             await first_of(steward, resend(root, mia))
 
     pytest.importorskip("starlette")
-    from coord.workers.console import rights
+    from coord.workers.console import allowed_actions
 
     with started_cluster(tmp_path, nodes=1) as cluster:
         with coord.connect(cluster.endpoints) as client:

@@ -7,7 +7,7 @@ test compares the two.
 from collections.abc import Callable, Iterable
 from fnmatch import fnmatchcase
 
-from coord.auth.rights import Rights, span_of
+from coord.auth.permission_set import PermissionSet, span_of
 from coord.client import ops
 from coord.workers.console.console import Console
 from coord.workers.jobs.interfaces import permissions_of
@@ -68,32 +68,36 @@ _ACTIONS: dict[str, Callable[[Places], Iterable[bytes]]] = {
 """The prefixes that each action writes."""
 
 
-async def find_rights(console: Console) -> Allowed:
+async def find_allowed_actions(console: Console) -> Allowed:
     """Return what the user of a console may do at present."""
     user = console.cluster_user
     places = console.jobs.places
     if not user:
         return {action: True for action in (*_QUEUE_ACTIONS, *_ACTIONS)}
-    permissions = await permissions_of(console.jobs.client)
-    rights = Rights(permissions)
+    granted = await permissions_of(console.jobs.client)
+    permissions = PermissionSet(granted)
     allowed: Allowed = {
-        action: _may_write(rights, keys(places)) for action, keys in _ACTIONS.items()
+        action: _may_write(permissions, keys(places)) for action, keys in _ACTIONS.items()
     }
     if not allowed["schedules"]:
-        allowed["schedules"] = find_editable_names(permissions, SchedulePlaces(places)) or False
+        allowed["schedules"] = find_editable_names(granted, SchedulePlaces(places)) or False
     # A reviewer may write single keys of any pipeline, but no prefix.
     pipelines = PipelinePlaces(places)
-    allowed["pipelines/signal"] = rights.may_write(*span_of(pipelines.signal("any", "any"), b""))
-    allowed["pipelines/reject"] = rights.may_write(*span_of(pipelines.run("any"), b""))
+    allowed["pipelines/signal"] = permissions.may_write(
+        *span_of(pipelines.signal("any", "any"), b"")
+    )
+    allowed["pipelines/reject"] = permissions.may_write(*span_of(pipelines.run("any"), b""))
     # A user who may edit a schedule can ask the steward to run it.
     allowed["schedules/run"] = allowed["schedules/run"] or allowed["schedules"]
     if _may_write(
-        rights, (places.queues, places.due, places.cancels, places.uniques, places.groups)
+        permissions, (places.queues, places.due, places.cancels, places.uniques, places.groups)
     ):
         return allowed | dict.fromkeys(_QUEUE_ACTIONS, True)
     queues = await console.jobs.queues()
     for action, keys_of in _QUEUE_ACTIONS.items():
-        allowed[action] = [queue for queue in queues if _may_write(rights, keys_of(places, queue))]
+        allowed[action] = [
+            queue for queue in queues if _may_write(permissions, keys_of(places, queue))
+        ]
     return allowed
 
 
@@ -103,7 +107,7 @@ async def offered_functions(console: Console, known: set[str]) -> set[str]:
     A user who may edit only some schedules is offered the functions that those schedules run. Other
     users are offered all `known` functions.
     """
-    patterns = (await find_rights(console))["schedules"]
+    patterns = (await find_allowed_actions(console))["schedules"]
     if not isinstance(patterns, list):
         return known
     schedules = (listed.schedule for listed in await console.schedules.list())
@@ -116,8 +120,10 @@ async def offered_functions(console: Console, known: set[str]) -> set[str]:
     return used_functions or known  # a role must be able to create its first schedule
 
 
-def _may_write(rights: Rights, prefixes: Iterable[bytes]) -> bool:
-    return all(rights.may_write(*span_of(prefix, ops.prefix_end(prefix))) for prefix in prefixes)
+def _may_write(permissions: PermissionSet, prefixes: Iterable[bytes]) -> bool:
+    return all(
+        permissions.may_write(*span_of(prefix, ops.prefix_end(prefix))) for prefix in prefixes
+    )
 
 
 def _list_job_prefixes(places: Places, queue: str) -> tuple[bytes, ...]:

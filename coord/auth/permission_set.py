@@ -46,7 +46,7 @@ class Spans:
         return bool(self._lows)
 
 
-class Rights:
+class PermissionSet:
     """The combined permissions of a user's roles."""
 
     __slots__ = ("_patterns", "_reads", "_writes", "is_any", "is_root")
@@ -103,16 +103,16 @@ class Rights:
         )
 
 
-NOBODY = Rights(())
-"""The rights without a log-in."""
+NOBODY = PermissionSet(())
+"""The permissions without a log-in."""
 
 
-def rights_of(names: Iterable[str], known: dict[str, Role]) -> Rights:
-    """Return the combined rights of roles; roles that do not exist grant nothing."""
+def permissions_of_roles(names: Iterable[str], known: dict[str, Role]) -> PermissionSet:
+    """Return the combined permissions of roles; roles that do not exist grant nothing."""
     names = list(names)
     roles = [known[name] for name in names if name in known]
     permissions = [*role.granted for role in roles]
-    return Rights(permissions, is_root=ROOT in names)
+    return PermissionSet(permissions, is_root=ROOT in names)
 
 
 def span_of(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
