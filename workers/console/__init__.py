@@ -5,7 +5,7 @@ The server:
   pages/, static_files     the browser code, and the routes that serve it
   console, responses       what the routes share: stores, request bodies, errors
   sessions, request_guard  authentication, and protection against other sites
-  permissions                   the actions that a user's role allows
+  allowed_actions          the actions that a user's role allows
 
 The HTTP API:
   api/                        the operations of the HTTP API, one module per resource

@@ -47,7 +47,7 @@ class PackingPace:
         """
         self._packing = self._eager if is_tight else self._usual
         is_crowded = self._packing.is_crowded(store.key_count - store.packed_count)
-        if store.ledger.used_bytes and not (is_tight or is_crowded):
+        if store.inventory.used_bytes and not (is_tight or is_crowded):
             has_many_large = store.footprint.unpacked_large_disk_bytes > _UNPACKED_LARGE_BYTES
             self._packing = self._large if has_many_large else self._early
         if lacks_disk and not is_tight:
