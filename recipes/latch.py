@@ -76,7 +76,7 @@ class Latch(View):
         self._on_ended = on_ended
         self._leadership: Leadership | None = None
         self._fatal: Exception | None = None  # of a callback
-        self._standing = self._add_background_loop(self._stand)
+        self._campaigning = self._add_background_loop(self._stand)
 
     @property
     def leadership(self) -> Leadership | None:
@@ -135,10 +135,10 @@ class Latch(View):
         is_well = True
         with suppress(SessionLost):
             async with self._client.session(ttl=self._ttl_ms / 1000) as session:
-                if self._standing.error is not None:  # a campaign tells nothing until it is won
+                if self._campaigning.error is not None:  # a campaign tells nothing until it is won
                     key = self._prefix + lease_name(session.lease)
                     await enter(self._client, session, key, self._value, [ops.get(key)])
-                    self._standing.works()
+                    self._campaigning.works()
                 is_well = await self._lead(session)
         if not is_well:
             await asyncio.sleep(AFTER_ERROR_S)

@@ -109,9 +109,9 @@ async def publish(merged: list[Published]) -> bool:
         while True:
             before = only(await client.get(keys.PUBLISHED))
             if before is not None:
-                standing = msgspec.json.decode(before.value, type=Published)
-                if standing.build >= new_index.build:
-                    return standing.build == new_index.build
+                published = msgspec.json.decode(before.value, type=Published)
+                if published.build >= new_index.build:
+                    return published.build == new_index.build
             revision = before.mod_revision if before is not None else 0
             unchanged = ops.modified(keys.PUBLISHED, "==", revision)
             try:

@@ -84,7 +84,7 @@ def role_findings(facts: RoleFacts, places: Places) -> Iterator[Finding]:
         )
     for role_renewal in facts.roles:
         about = Subject("role", role_renewal.before.name)
-        if role_renewal.standing is RoleComparison.OUTDATED:
+        if role_renewal.comparison is RoleComparison.OUTDATED:
             yield warning(about, "is outdated; as root, run coord role renew")
         elif role_renewal.resembles is not None:
             yield note(about, f"is not updated by upgrades, and {role_renewal.hint}")

@@ -138,7 +138,7 @@ def line(listed: Listed) -> str:
 
 
 def as_json(
-    listed: Listed, fired: Sequence[Fired] = (), standing: JobId | None = None
+    listed: Listed, fired: Sequence[Fired] = (), active_run: JobId | None = None
 ) -> dict[str, Any]:
     """Return all details of a schedule for JSON."""
     return {
@@ -148,7 +148,7 @@ def as_json(
         "paused_until_unix_ms": listed.paused_until_unix_ms,
         "skips_unix_ms": list(listed.skips_unix_ms),
         "state": json_form.as_json(listed.state),
-        "unended": None if standing is None else str(standing),
+        "unended": None if active_run is None else str(active_run),
         "fired": [_run_to_json(run) for run in fired],
     }
 
@@ -160,7 +160,7 @@ def _format_data_settings(schedule: Schedule) -> Iterator[str]:
         yield f"recompute outdated runs of the last {span_text(schedule.recompute_ms)}"
 
 
-def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Iterator[str]:
+def lines(listed: Listed, fired: Sequence[Fired], active_run: JobId | None) -> Iterator[str]:
     """Yield the details of a schedule, line by line."""
     schedule = listed.schedule
     state = listed.state
@@ -206,8 +206,8 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
         yield f"waits     due {iso(state.buffered_unix_ms, zone)}, until the previous job ends"
     if state.owed and state.owed[-1].last_unix_ms > state.buffered_unix_ms:
         yield f"pending   more runs, scheduled up to {iso(state.owed[-1].last_unix_ms, zone)}"
-    if standing is not None:
-        yield f"active    {standing}"
+    if active_run is not None:
+        yield f"active    {active_run}"
     yield from _format_last_edit(schedule)
     for run in fired:
         due = iso(run.firing.due_unix_ms, zone)

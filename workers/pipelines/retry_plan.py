@@ -159,7 +159,7 @@ def plan_retry(
     _check_request(spec, run, request)
     # First, the stages that the request itself continues or restarts.
     continued_stages = _select_stages_to_continue(spec, run, stages, request, job_counts)
-    continued_stages -= _find_standing_rejections(spec, run, request)
+    continued_stages -= _find_rejections_in_force(spec, run, request)
     requested_stages = _get_requested_restarts(spec, request)
     initial_restarts = dict.fromkeys(sorted(requested_stages), ASKED)
     if request.scope != "alone":
@@ -272,7 +272,7 @@ def _select_stages_to_continue(
     return selected_stages | ({request.stage} if job_counts.failures.get(request.stage) else set())
 
 
-def _find_standing_rejections(spec: Pipeline, run: Run, request: RetryRequest) -> set[str]:
+def _find_rejections_in_force(spec: Pipeline, run: Run, request: RetryRequest) -> set[str]:
     """Return the stages that a rejection has stopped, unless the request is about that rejection.
 
     The repair of another branch must not overrule the reviewer.

@@ -49,14 +49,14 @@ class Renewal:
 
     Attributes:
         before, after: the role before and after the renewal.
-        standing: how `before` compares with its recipe.
+        comparison: how `before` compares with its recipe.
         withheld: new permissions of the recipe that would undo a revocation by hand.
         resembles: for a custom role, a recipe of which it has only a part; None if there is none.
     """
 
     before: RoleInfo
     after: RoleInfo
-    standing: RoleComparison
+    comparison: RoleComparison
     withheld: tuple[Permission, ...] = ()
     resembles: RoleRecipe | None = None
 
@@ -72,13 +72,13 @@ class Renewal:
 
     def summary(self, *, is_done: bool) -> str:
         """Describe what the renewal did to the role or, unless `is_done`, what it would do."""
-        if self.standing is RoleComparison.FOREIGN:
+        if self.comparison is RoleComparison.FOREIGN:
             return "not changed; it was created by a newer version of coord or by another package"
         if self.after.recipe is None:
             hint = f", but {self.hint}" if self.hint else ""
             return "not changed; it is not a built-in role" + hint
         changed = "renewed" if is_done else "would be renewed"
-        state = changed if self.standing is RoleComparison.OUTDATED else "up to date"
+        state = changed if self.comparison is RoleComparison.OUTDATED else "up to date"
         return f"{state} ({self.after.recipe.options})"
 
     @property

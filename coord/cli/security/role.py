@@ -350,7 +350,7 @@ def _print_renewals(renewals: Sequence[Renewal], form: Format, *, dry_run: bool)
         return {"added": renewal.added, "removed": renewal.removed, "withheld": renewal.withheld}
 
     roles = [
-        {"role": renewal.before.name, "was": renewal.standing.value, "recipe": recipe(renewal)}
+        {"role": renewal.before.name, "was": renewal.comparison.value, "recipe": recipe(renewal)}
         | {what: [*map(_as_json, given)] for what, given in changes(renewal).items()}
         for renewal in renewals
     ]
@@ -368,7 +368,7 @@ def _print_renewals(renewals: Sequence[Renewal], form: Format, *, dry_run: bool)
     rows = (
         (
             renewal.before.name,
-            renewal.standing,
+            renewal.comparison,
             recipe(renewal),
             *map(len, changes(renewal).values()),
         )

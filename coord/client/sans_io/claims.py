@@ -1,4 +1,4 @@
-"""Keeps a waiting claim standing in a member, across disconnects and changes of leader.
+"""Keeps a waiting claim registered in a member, across disconnects and changes of leader.
 
 Each claimer is a writer of its own, with one open number: a claim may wait for hours, and the store
 keeps all answers from the oldest open number on. Whatever is sent under that number, to whichever

@@ -410,7 +410,7 @@ class Routes:
     # --- choices ---
 
     def is_ready(self, address: str) -> bool:
-        """Whether the node there has greeted on the standing connection."""
+        """Whether the node there has greeted on the current connection."""
         endpoint = self._endpoints.get(address)
         return endpoint is not None and endpoint.ready
 

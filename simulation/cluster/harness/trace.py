@@ -31,10 +31,10 @@ def trace_effects(node: int, effects: Effects) -> Iterator[str]:
     """Yield a line for each effect of one step of `node`."""
     if effects.proposed is not None and not effects.proposed.first_index:
         yield f"{node} refuses the proposal"
-    if effects.standing is not None:
-        standing = effects.standing
-        yield f"{node} is {standing.role.name.lower()}, term {standing.term}" + (
-            f", leader {standing.leader}" if standing.leader else ""
+    if effects.soft_state is not None:
+        soft_state = effects.soft_state
+        yield f"{node} is {soft_state.role.name.lower()}, term {soft_state.term}" + (
+            f", leader {soft_state.leader}" if soft_state.leader else ""
         )
     if effects.membership is not None:
         yield f"{node} goes by {members_text(effects.membership)}"

@@ -88,14 +88,14 @@ def test_a_step_without_consequences_asks_for_nothing() -> None:
     assert lone.step(Tick()) is lone.step(Tick())
 
 
-def test_standing_is_emitted_only_when_it_changes() -> None:
+def test_soft_state_is_emitted_only_when_it_changes() -> None:
     lone = LoneCore()
-    told = [lone.step(Tick()).standing for _ in range(ELECTION_TICKS + 1)]
+    told = [lone.step(Tick()).soft_state for _ in range(ELECTION_TICKS + 1)]
     asking = SoftState(Role.PRE_CANDIDATE, NodeId(0), Term(0))
-    assert [standing for standing in told if standing is not None] == [asking]
-    following = lone.receive(Heartbeat, 0, 0, term=3).standing
+    assert [soft_state for soft_state in told if soft_state is not None] == [asking]
+    following = lone.receive(Heartbeat, 0, 0, term=3).soft_state
     assert following == SoftState(Role.FOLLOWER, NodeId(2), Term(3))
-    assert lone.receive(Heartbeat, 0, 0).standing is None
+    assert lone.receive(Heartbeat, 0, 0).soft_state is None
 
 
 def test_write_includes_the_hard_state_only_when_changed() -> None:

@@ -51,7 +51,7 @@ def test_a_pre_vote_changes_nothing() -> None:
     effects = lone.receive(PreVote, 0, 0, term=6)
     assert effects.messages == (PreVoteReply(CLUSTER, 2, 1, 6, True),)
     assert effects.write is None
-    assert effects.standing is None
+    assert effects.soft_state is None
     assert lone.core.term == 5
 
 

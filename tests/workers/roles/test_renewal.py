@@ -52,13 +52,13 @@ def test_a_role_of_0_4_gets_the_recipe_that_made_it_and_loses_nothing(name: str)
     newer += (b"group/@partition/", b"build/")
     assert all(each.key.partition(b"/")[2].startswith(newer) for each in found.added)
     assert len(found.after.recipe.granted) == (name == "extended")
-    assert renewal(found.after, SPACES).standing is RoleComparison.CURRENT
+    assert renewal(found.after, SPACES).comparison is RoleComparison.CURRENT
 
 
 @pytest.mark.parametrize("name", ["reduced", "config"])
 def test_no_role_is_widened_on_a_guess(name: str) -> None:
     found = renewal(released(name), SPACES)
-    assert (found.standing, found.after) == (RoleComparison.CUSTOM, released(name))
+    assert (found.comparison, found.after) == (RoleComparison.CUSTOM, released(name))
     assert ("--like enqueuer" in found.hint) is (name == "reduced")
 
 
@@ -67,7 +67,7 @@ def test_a_renewal_follows_the_recipe_and_keeps_grants_and_revocations() -> None
     earlier = Role.of([*set(roles.enqueuer(SPACE)) - {new}, dropped], ENQUEUER)
     edited = earlier.edited(OWN.place, OWN).edited(revoked.place)
     found = renewal(info(edited), SPACES)
-    assert (found.standing, found.added, found.removed) == (
+    assert (found.comparison, found.added, found.removed) == (
         RoleComparison.OUTDATED,
         [new],
         [dropped],

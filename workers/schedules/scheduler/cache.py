@@ -77,12 +77,12 @@ class ScheduleCache:
         places = self._places
         async with (
             Mirror(client, places.open_actions) as actions,
-            Mirror(client, places.schedule_uniques) as standings,
+            Mirror(client, places.schedule_uniques) as active_runs,
             Mirror(client, places.backfills) as backfills,
             Mirror(client, places.specs) as specs,
         ):
             self._update_actions(actions)
-            for kv in standings.keys.values():
+            for kv in active_runs.keys.values():
                 self._add_active_run(kv)
             for number, kv in enumerate(list(specs.keys.values()), 1):
                 self._update_spec(kv)
@@ -91,7 +91,7 @@ class ScheduleCache:
             self.loaded.set()
             await first_of(
                 _follow(actions, lambda _: self._update_actions(actions)),
-                _follow(standings, self._on_active_run),
+                _follow(active_runs, self._on_active_run),
                 _follow(backfills, self._on_backfill_event),
                 _follow(specs, self._on_spec_event),
             )

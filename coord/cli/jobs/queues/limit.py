@@ -179,20 +179,20 @@ async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
     Example:
         coord limit explain mail:4000000000000012a0000
     """
-    standings = await _limits(store).explain(job_id)
-    if not standings:
+    statuses = await _limits(store).explain(job_id)
+    if not statuses:
         raise click.ClickException(
             f"job {job_id} is not waiting for a limit; `coord job show` prints its state"
         )
 
     async def print_text() -> None:
-        for status in standings:
+        for status in statuses:
             click.echo(_sentence(status))
         for reason in (await explain_job(PipelineStore(store.job_space), job_id)).reasons:
             if reason.what in ("order", "gate", "pause"):
                 click.echo(reason.words)
 
-    rows = [_status_json(status) for status in standings]
+    rows = [_status_json(status) for status in statuses]
     columns = tuple(dict.fromkeys(*row for row in rows))
     table = Table(columns, ([row.get(column, "") for column in columns] for row in rows))
     await read_and_print(form, rows, print_text, table)

@@ -125,12 +125,12 @@ async def show(store: ScheduleStore, form: Format, name: str) -> None:
     """
     listed = await store.find(name)
     fired = await store.firings(name)
-    standing = await store.standing(name)
+    active_run = await store.standing(name)
     drift = (await store.drift(name)).get(name)
     print_result(
         form,
-        lambda: as_json(listed, fired, standing) | declared_json(drift),
-        lambda: (*lines(listed, fired, standing), *drift_lines(drift or Drift(""))),
+        lambda: as_json(listed, fired, active_run) | declared_json(drift),
+        lambda: (*lines(listed, fired, active_run), *drift_lines(drift or Drift(""))),
         lambda: Table(COLUMNS, [row(listed)]),
     )
 

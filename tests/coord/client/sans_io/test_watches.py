@@ -28,7 +28,7 @@ def event(revision: int, key: bytes = b"k", value: bytes = b"v") -> Event:
     return Event(EventKind.PUT, Cause.WRITTEN, KeyValue(key, value, revision, revision, 1))
 
 
-def standing(*addresses: str, wish: WatchCreate = WISH) -> tuple[Bench, Sink, int]:
+def started_watch(*addresses: str, wish: WatchCreate = WISH) -> tuple[Bench, Sink, int]:
     """A bench with a watch that stands at A since revision 10, and its number."""
     bench = Bench(*addresses)
     bench.ready(*addresses)
@@ -43,19 +43,19 @@ def events(number: int, revision: int, *happened: Event, more: bool = False) -> 
 
 
 def test_watch_from_now_reports_its_start_revision() -> None:
-    _, sink, _ = standing(A)
+    _, sink, _ = started_watch(A)
     assert sink.created == [10]
 
 
 def test_events_arrive_in_order_with_the_revision_they_are_complete_to() -> None:
-    bench, sink, number = standing(A)
+    bench, sink, number = started_watch(A)
     bench.receive(A, events(number, 12, event(11), event(12)))
     bench.receive(A, events(number, 15, event(14)))
     assert sink.batches == [((event(11), event(12)), 12), ((event(14),), 15)]
 
 
 def test_watch_resumes_on_another_node_after_the_last_complete_revision() -> None:
-    bench, sink, number = standing(A, B)
+    bench, sink, number = started_watch(A, B)
     bench.receive(A, events(number, 12, event(12)))
     bench.unlink(A)
     ((address, create),) = bench.watch_creates()
@@ -67,14 +67,14 @@ def test_watch_resumes_on_another_node_after_the_last_complete_revision() -> Non
 
 
 def test_a_watch_from_now_that_missed_nothing_resumes_at_the_revision_it_stood_at() -> None:
-    bench, _, _ = standing(A, B)
+    bench, _, _ = started_watch(A, B)
     bench.unlink(A)
     ((_, create),) = bench.watch_creates()
     assert create.start_revision == 11
 
 
 def test_events_for_a_superseded_watch_id_are_ignored() -> None:
-    bench, sink, number = standing(A)
+    bench, sink, number = started_watch(A)
     bench.unlink(A)
     bench.link(A)
     bench.greet(A, 1)
@@ -87,14 +87,14 @@ def test_events_for_a_superseded_watch_id_are_ignored() -> None:
 
 
 def test_events_sent_twice_are_handed_out_once() -> None:
-    bench, sink, number = standing(A)
+    bench, sink, number = started_watch(A)
     bench.receive(A, events(number, 12, event(11), event(12)))
     bench.receive(A, events(number, 13, event(12), event(13)))
     assert [e.kv.mod_revision for e in sink.events] == [11, 12, 13]
 
 
 def test_a_revision_in_pieces_is_handed_out_whole() -> None:
-    bench, sink, number = standing(A)
+    bench, sink, number = started_watch(A)
     bench.receive(A, events(number, 11, event(11, b"k1"), more=True))
     assert sink.batches == []
     bench.receive(A, events(number, 11, event(11, b"k2")))
@@ -102,7 +102,7 @@ def test_a_revision_in_pieces_is_handed_out_whole() -> None:
 
 
 def test_pieces_of_a_revision_cut_off_are_asked_for_again() -> None:
-    bench, sink, number = standing(A, B)
+    bench, sink, number = started_watch(A, B)
     bench.receive(A, events(number, 11, event(11, b"k1"), more=True))
     bench.unlink(A)
     ((_, create),) = bench.watch_creates()
@@ -127,7 +127,7 @@ def test_pieces_from_a_node_that_never_confirmed_the_watch_are_not_delivered_twi
 
 
 def test_progress_moves_the_resume_point_unseen() -> None:
-    bench, sink, number = standing(A, B)
+    bench, sink, number = started_watch(A, B)
     bench.receive(A, WatchProgress((number,), 50))
     assert sink.batches == []
     bench.unlink(A)
@@ -137,13 +137,13 @@ def test_progress_moves_the_resume_point_unseen() -> None:
 
 
 def test_progress_is_handed_out_where_it_was_asked_for() -> None:
-    bench, sink, number = standing(A, wish=WatchCreate(0, b"k", progress=True))
+    bench, sink, number = started_watch(A, wish=WatchCreate(0, b"k", progress=True))
     bench.receive(A, WatchProgress((number,), 50))
     assert sink.batches == [((), 50)]
 
 
 def test_progress_older_than_what_was_handed_out_says_nothing() -> None:
-    bench, sink, number = standing(A, B, wish=WatchCreate(0, b"k", progress=True))
+    bench, sink, number = started_watch(A, B, wish=WatchCreate(0, b"k", progress=True))
     bench.receive(A, events(number, 60, event(60)))
     bench.receive(A, WatchProgress((number,), 50))
     assert len(sink.batches) == 1
@@ -153,14 +153,14 @@ def test_progress_older_than_what_was_handed_out_says_nothing() -> None:
 
 
 def test_compacted_watch_reports_the_revision_to_restart_from() -> None:
-    bench, sink, number = standing(A)
+    bench, sink, number = started_watch(A)
     bench.receive(A, WatchCanceled(number, 40, ErrorCode.COMPACTED))
     assert isinstance(sink.error, HistoryCompacted)
     assert sink.error.compact_revision == 40
 
 
 def test_a_node_that_stops_hands_the_watch_to_another() -> None:
-    bench, sink, number = standing(A, B)
+    bench, sink, number = started_watch(A, B)
     bench.receive(A, WatchCanceled(number, 0, ErrorCode.STOPPING))
     bench.pass_ms(100)
     ((address, _),) = bench.watch_creates()
@@ -169,7 +169,7 @@ def test_a_node_that_stops_hands_the_watch_to_another() -> None:
 
 
 def test_invalid_option_ends_the_watch_with_misuse() -> None:
-    bench, sink, number = standing(A)
+    bench, sink, number = started_watch(A)
     bench.receive(A, WatchCanceled(number, 0, ErrorCode.INVALID_OPTION, "empty range"))
     assert isinstance(sink.error, Misuse)
 
@@ -248,7 +248,7 @@ def test_a_watch_without_any_node_is_made_when_one_comes() -> None:
 
 
 def test_credit_is_given_for_what_has_arrived() -> None:
-    bench, _, number = standing(A)
+    bench, _, number = started_watch(A)
     frame = events(number, 11, event(11))
     bench.receive(A, frame)
     assert bench.taken(WatchCredit) == [], "not worth a frame of its own"
@@ -258,7 +258,7 @@ def test_credit_is_given_for_what_has_arrived() -> None:
 
 
 def test_credit_that_found_the_queue_full_is_given_with_a_later_tick() -> None:
-    bench, sink, number = standing(A)
+    bench, sink, number = started_watch(A)
     frame = events(number, 11, event(11))
     bench.receive(A, frame)
     bench.wire.full.add(A)
@@ -273,7 +273,7 @@ def test_credit_that_found_the_queue_full_is_given_with_a_later_tick() -> None:
 
 
 def test_credit_is_given_in_steps_although_nobody_reads() -> None:
-    bench, _, number = standing(A)
+    bench, _, number = started_watch(A)
     for revision in range(11, 21):
         large = event(revision, value=bytes(CREDIT_STEP_BYTES // 4))
         bench.receive(A, events(number, revision, large))
@@ -281,7 +281,7 @@ def test_credit_is_given_in_steps_although_nobody_reads() -> None:
 
 
 def test_lagging_watch_is_paused_alone_and_resumes_in_place() -> None:
-    bench, slow, number = standing(A)
+    bench, slow, number = started_watch(A)
     quick = bench.watch(WISH)
     ((_, create),) = bench.watch_creates()
     bench.receive(A, WatchCreated(create.watch, 10))
@@ -302,7 +302,7 @@ def test_lagging_watch_is_paused_alone_and_resumes_in_place() -> None:
 
 
 def test_many_watches_that_are_behind_are_paused_sooner() -> None:
-    bench, _, number = standing(A)
+    bench, _, number = started_watch(A)
     other = bench.watch(WISH)
     ((_, create),) = bench.watch_creates()
     bench.receive(A, WatchCreated(create.watch, 10))
@@ -331,7 +331,7 @@ def test_only_a_node_that_knows_a_leader_counts_as_news() -> None:
 
 
 def test_events_of_a_canceled_watch_are_consumed_by_nobody_and_still_counted() -> None:
-    bench, sink, number = standing(A)
+    bench, sink, number = started_watch(A)
     other = bench.watch(WISH)
     ((_, create),) = bench.watch_creates()
     bench.receive(A, WatchCreated(create.watch, 10))
@@ -345,7 +345,7 @@ def test_events_of_a_canceled_watch_are_consumed_by_nobody_and_still_counted() -
 
 
 def test_credit_starts_from_zero_on_a_new_connection() -> None:
-    bench, sink, number = standing(A)
+    bench, sink, number = started_watch(A)
     bench.receive(A, events(number, 11, event(11)))
     bench.unlink(A)
     bench.link(A)
@@ -363,7 +363,7 @@ def test_credit_starts_from_zero_on_a_new_connection() -> None:
 
 
 def test_cancel_is_sent_on_a_later_tick_if_the_queue_is_full() -> None:
-    bench, sink, number = standing(A)
+    bench, sink, number = started_watch(A)
     bench.wire.full.add(A)
     bench.core.cancel(next(h for h in bench.core.watches._held.values() if h.sink is sink))
     bench.pass_ms(1.0)
@@ -376,7 +376,7 @@ def test_cancel_is_sent_on_a_later_tick_if_the_queue_is_full() -> None:
 
 
 def test_a_silent_node_loses_its_watches_to_another() -> None:
-    bench, _, _ = standing(A, B)
+    bench, _, _ = started_watch(A, B)
     bench.wire.take()
     bench.pass_ms(bench.settings.silence_ms + 3 * bench.settings.heartbeat_ms)
     assert bench.wire.closed == [A]
@@ -384,7 +384,7 @@ def test_a_silent_node_loses_its_watches_to_another() -> None:
 
 
 def test_a_node_that_answers_greetings_keeps_its_watches() -> None:
-    bench, _, _ = standing(A, B)
+    bench, _, _ = started_watch(A, B)
     for _ in range(20):
         bench.pass_ms(bench.settings.heartbeat_ms)
         for address in bench.hellos():
@@ -393,7 +393,7 @@ def test_a_node_that_answers_greetings_keeps_its_watches() -> None:
 
 
 def test_a_node_cut_off_from_its_leader_loses_its_watches_to_one_that_is_not() -> None:
-    bench, sink, number = standing(A, B)
+    bench, sink, number = started_watch(A, B)
     bench.receive(A, events(number, 12, event(12)))
     moved: list[WatchCreate] = []
     for _ in range(50):
@@ -413,7 +413,7 @@ def test_a_node_cut_off_from_its_leader_loses_its_watches_to_one_that_is_not() -
 
 
 def test_while_nobody_knows_a_leader_watches_stay() -> None:
-    bench, _, _ = standing(A, B)
+    bench, _, _ = started_watch(A, B)
     for _ in range(50):
         for address, frame in bench.wire.take():
             assert not isinstance(frame, WatchCreate)
@@ -423,7 +423,7 @@ def test_while_nobody_knows_a_leader_watches_stay() -> None:
 
 
 def test_closing_ends_every_watch() -> None:
-    bench, sink, _ = standing(A)
+    bench, sink, _ = started_watch(A)
     bench.core.close()
     assert isinstance(sink.error, CoordError)
 

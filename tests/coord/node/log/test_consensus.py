@@ -48,8 +48,8 @@ class Leader:
     def send(self, node: int, payload: bytes) -> None:
         self.sent.append((node, type(peer_frames.decode(payload))))
 
-    def step(self, *messages: Message, standing: SoftState | None = None) -> None:
-        self.core.effects = Effects(messages=messages, standing=standing)
+    def step(self, *messages: Message, soft_state: SoftState | None = None) -> None:
+        self.core.effects = Effects(messages=messages, soft_state=soft_state)
         self.consensus.step(Tick())
 
     def told(self) -> list[tuple[int, type]]:
@@ -98,7 +98,7 @@ def test_a_read_of_a_follower_finds_what_is_committed(leader):
 
 
 def test_a_leader_that_steps_down_tells_everybody_first(leader):
-    leader.step(standing=SoftState(Role.FOLLOWER, NodeId(0), Term(TERM)))
+    leader.step(soft_state=SoftState(Role.FOLLOWER, NodeId(0), Term(TERM)))
     leader.consensus.send_commits()
     assert leader.told() == [(2, Commit), (3, Commit)]
 

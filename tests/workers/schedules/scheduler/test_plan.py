@@ -32,7 +32,7 @@ from coord.workers.timetable.times import dues
 SECONDLY = Schedule(
     "s", Job("f"), Every(interval_ms=1_000), overlap=Overlap.ALLOW, catch_up_ms=10_000
 )
-STANDING = JobId("q", "5" + "0" * 20)
+ACTIVE_RUN = JobId("q", "5" + "0" * 20)
 
 
 def _with(**changes: Any) -> Schedule:
@@ -84,7 +84,7 @@ def test_a_paused_schedule_has_nothing_to_do_and_no_time() -> None:
         (
             Overlap.CANCEL_OLD,
             0,
-            ScheduleState(6_000, owed=_owed(6_000), asked_to_end=str(STANDING)),
+            ScheduleState(6_000, owed=_owed(6_000), asked_to_end=str(ACTIVE_RUN)),
         ),
         (
             Overlap.CANCEL_OLD,
@@ -92,7 +92,7 @@ def test_a_paused_schedule_has_nothing_to_do_and_no_time() -> None:
             ScheduleState(
                 6_000,
                 owed=_owed(6_000),
-                asked_to_end=str(STANDING),
+                asked_to_end=str(ACTIVE_RUN),
                 skipped=1,
                 skipped_in_a_row=1,
                 last_skipped_unix_ms=4_000,
@@ -104,7 +104,7 @@ def test_a_run_that_overlaps_the_previous_job_follows_the_overlap_policy(
     overlap: Overlap, buffered: int, expected: ScheduleState
 ) -> None:
     state = ScheduleState(5_000, owed=_owed(buffered))
-    made = plan(_with(overlap=overlap), state, STANDING, None, 6_000)
+    made = plan(_with(overlap=overlap), state, ACTIVE_RUN, None, 6_000)
     assert made is not None
     assert (made.starts, made.state) == ((), expected)
     assert made.cancel == (overlap is Overlap.CANCEL_OLD)
@@ -112,11 +112,11 @@ def test_a_run_that_overlaps_the_previous_job_follows_the_overlap_policy(
 
 def test_a_job_is_asked_to_end_only_once() -> None:
     schedule = _with(overlap=Overlap.CANCEL_OLD)
-    state = ScheduleState(5_000, owed=_owed(4_000), asked_to_end=str(STANDING))
-    made = plan(schedule, state, STANDING, None, 6_000)
+    state = ScheduleState(5_000, owed=_owed(4_000), asked_to_end=str(ACTIVE_RUN))
+    made = plan(schedule, state, ACTIVE_RUN, None, 6_000)
     assert made is not None
     assert not made.cancel
-    assert plan(schedule, made.state, STANDING, None, 6_000) is None
+    assert plan(schedule, made.state, ACTIVE_RUN, None, 6_000) is None
 
 
 def test_a_buffered_run_is_fired_first() -> None:
@@ -156,11 +156,11 @@ def test_step_by_step_every_scheduled_time_is_accounted_for_once(
     schedule: Schedule, stands: bool, waits: list[int]
 ) -> None:
     state, now, fired = ScheduleState(0), 0, list[int]()
-    standing = STANDING if stands and schedule.overlap is not Overlap.ALLOW else None
+    active_run = ACTIVE_RUN if stands and schedule.overlap is not Overlap.ALLOW else None
     for wait in waits:
         now += wait
         for _ in range(1_000):
-            made = plan(schedule, state, standing, None, now)
+            made = plan(schedule, state, active_run, None, now)
             if made is None:
                 break
             assert made.state.settled_unix_ms >= state.settled_unix_ms
