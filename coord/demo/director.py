@@ -129,7 +129,7 @@ class Director:
         # each would pass its slot on to itself.
         self._limit = Limit(concurrency=max(1, settings.workers - 1), rate=STARTS_PER_S)
         self._admitted_max = 0
-        self._trouble = ""
+        self._failure = ""
 
     async def run(self) -> Summary:
         """Run the whole demonstration; every process it started has ended when it returns."""
@@ -167,11 +167,11 @@ class Director:
             async with asyncio.timeout(self._settings.deadline_s):
                 surprise = self._processes.surprise.wait()
                 if await unless(surprise, self._start_and_follow(roots, counting), True):
-                    self._trouble = "; ".join(self._processes.ended)
+                    self._failure = "; ".join(self._processes.ended)
         except TimeoutError:
-            self._trouble = f"not complete after {self._settings.deadline_s:.0f} s"
+            self._failure = f"not complete after {self._settings.deadline_s:.0f} s"
         except CoordError as error:
-            self._trouble = str(error)
+            self._failure = str(error)
 
     async def _start_and_follow(self, roots: list[keys.Root], counting: Awaitable[object]) -> None:
         say = self._display.log
@@ -265,8 +265,8 @@ class Director:
         builders = self._losses.builders
         if view.builder and view.versions < BUILDS and builders[-1:] != [view.builder]:
             builders.append(view.builder)
-        if view.trouble:
-            raise CoordError(view.trouble)
+        if view.failure:
+            raise CoordError(view.failure)
 
     def _is_over(self, view: View, number: int) -> bool:
         """Whether a build has ended and every live worker has its index."""
@@ -417,7 +417,7 @@ class Director:
             retries=view.retries if view else 0,
             duplicates_refused=view.stale if view else 0,
             seconds=seconds,
-            complete=bool(checks) and all(checks.values()) and not self._trouble,
+            complete=bool(checks) and all(checks.values()) and not self._failure,
             checks=checks,
             builds=len(view.builds) if view else 0,
             nodes=len(self._nodes),
@@ -427,7 +427,7 @@ class Director:
             builders=self._losses.builders,
             index=published.path if published else "",
             answers=answers,
-            trouble=self._trouble,
+            trouble=self._failure,
             left_out=left_out(Path(published.path)) if published else (),
             taken_over=view.taken_over(self._losses.jobs, self._losses.worker) if view else 0,
         )

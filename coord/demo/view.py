@@ -54,7 +54,7 @@ class Build:
         return tuple(*self.endings[stage] for stage in STAGES)
 
     @property
-    def trouble(self) -> str:
+    def failure(self) -> str:
         """Why it cannot be completed; empty if it still can."""
         failed = self.run.state in RUN_ENDED and self.run.state is not RunState.DONE
         return f"build {self.id} {self.run.state.value}: {self.run.cause}" if failed else ""
@@ -108,11 +108,11 @@ class View:
         return sum(self.done_by.get(job, worker) != worker for job in jobs)
 
     @property
-    def trouble(self) -> str:
+    def failure(self) -> str:
         """Why the builds cannot be completed; empty if they still can."""
         if self.dead:
             return f"failed permanently: {', '.join(self.dead)}"
-        return next((build.trouble for build in self.builds if build.trouble), "")
+        return next((build.failure for build in self.builds if build.failure), "")
 
     @property
     def lost(self) -> int:

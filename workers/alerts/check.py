@@ -74,7 +74,7 @@ async def run_check(store: JobStore, *, with_approvals: bool = True) -> Check:
     except CoordError as error:
         facts = build_outage_facts(facts.unix_ms, error)
     all_findings = findings(with_failures(facts, isolation))
-    if facts.trouble:
+    if facts.store_error:
         # The acknowledgements are unknown, so only problems that cannot have one are reported.
         all_findings = [finding for finding in all_findings if not finding.problem]
     series = {
@@ -89,7 +89,7 @@ async def run_check(store: JobStore, *, with_approvals: bool = True) -> Check:
             alerts[name] = replace(alerts[name], kinds=limit_kinds(kinds))
     return Check(
         _with_expiry(alerts, facts.runs.failed),
-        is_complete=not facts.trouble,
+        is_complete=not facts.store_error,
         blind_spots=BlindSpots(facts, all_findings),
     )
 

@@ -64,9 +64,9 @@ def _find_cluster_causes(facts: Facts, problems: Sequence[Finding]) -> _Suspects
         (finding.about, finding.scope) for finding in problems if finding.severity is Severity.ERROR
     ]
     members = tuple(about for about, scope in errors if scope in (CONTACT, MEMBERSHIP))
-    if facts.trouble and not any(member.status for member in facts.members):
+    if facts.store_error and not any(member.status for member in facts.members):
         return {(member, "", CONTACT): ("store",) for member in members}
-    if facts.trouble and ("cluster", "quorum") in errors:
+    if facts.store_error and ("cluster", "quorum") in errors:
         effects = [("store", "", "unreachable"), *((member, "", CONTACT) for member in members)]
         return dict.fromkeys(effects, ("cluster",))
     return {("cluster", "", "tolerance"): members, **_find_backup_causes(facts, members)}

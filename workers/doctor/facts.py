@@ -123,7 +123,7 @@ class Facts:
         unix_ms: the time, by this machine's clock.
         members: the members of the cluster.
         overview: the overview; None if it cannot be read.
-        trouble: why the store does not answer; "" if it does.
+        store_error: why the store does not answer; "" if it does.
         refusal: the error, if the store has refused this user instead of answering.
         queues: the queues by name.
         limits: the limits by name.
@@ -153,7 +153,7 @@ class Facts:
     unix_ms: int
     members: tuple[Member, ...] = ()
     overview: Overview | None = None
-    trouble: str = ""
+    store_error: str = ""
     queues: tuple[QueueFacts, ...] = ()
     limits: tuple[LimitView, ...] = ()
     due_unix_ms: int | None = None
@@ -182,7 +182,7 @@ class Facts:
 async def find_facts(
     store: JobStore, *, compare_all: bool = False, with_disk_usage: bool = True
 ) -> Facts:
-    """Collect all health facts. An error from the store is returned in `Facts.trouble`.
+    """Collect all health facts. An error from the store is returned in `Facts.store_error`.
 
     Args:
         store: the job store, whose client is also used to ask the members.
@@ -210,7 +210,7 @@ async def find_facts(
 def build_outage_facts(now_unix_ms: int, error: CoordError) -> Facts:
     """Return the facts about a store that does not answer this user."""
     refusal = error if isinstance(error, Refused) else None
-    return Facts(now_unix_ms, trouble=str(error) or type(error).__name__, refusal=refusal)
+    return Facts(now_unix_ms, store_error=str(error) or type(error).__name__, refusal=refusal)
 
 
 def with_failures(facts: Facts, isolation: Isolation) -> Facts:

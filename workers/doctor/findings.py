@@ -125,8 +125,8 @@ def _check_quotas(facts: Facts) -> Iterator[Finding]:
 
 def _check_store(facts: Facts) -> Iterator[Finding]:
     """Yield a finding if the store does not answer, or if its reads are slow."""
-    if facts.trouble:
-        yield error(Subject("store"), f"does not answer: {facts.trouble}", scope="unreachable")
+    if facts.store_error:
+        yield error(Subject("store"), f"does not answer: {facts.store_error}", scope="unreachable")
     if facts.read_ms and (median := facts.read_ms[len(facts.read_ms) // 2]) > SLOW_READ_MS:
         yield warning(Subject("store"), f"a read takes {median:.0f} ms", scope="slow")
 

@@ -70,7 +70,7 @@ def document(
             name: {"revision": reply.of_revision, "digest": reply.digest.hex()}
             for name, reply in facts.cluster.hashes.items()
         },
-        "trouble": facts.trouble,
+        "trouble": facts.store_error,
         "read_ms": [round(took_ms, 3) for took_ms in facts.read_ms],
         "keys": facts.counts,
         "due_unix_ms": facts.due_unix_ms,

@@ -31,7 +31,7 @@ class Backlog:
 def test_director_skips_to_the_newest_state(tmp_path, monkeypatch):
     shown = []
     monkeypatch.setattr(
-        director, "view_of", lambda count: SimpleNamespace(count=count, builder="", trouble="")
+        director, "view_of", lambda count: SimpleNamespace(count=count, builder="", failure="")
     )
     monkeypatch.setattr(director, "count_admitted", lambda count: 0)
     monkeypatch.setattr(Director, "_is_over", lambda _, view, number: view.count == 1000)

@@ -146,7 +146,7 @@ async def test_the_advice_for_a_full_quota_keeps_both_maximums():
 
 def test_an_unreachable_cluster_is_one_problem():
     members = tuple(Member.of(f"tcp://n{number}", Unavailable("refused")) for number in range(3))
-    alerts = build_alerts(findings(Facts(1, members, trouble="timed out")))
+    alerts = build_alerts(findings(Facts(1, members, store_error="timed out")))
     assert [alert.about for alert in alerts.values() if not alert.cause] == ["store"]
 
 

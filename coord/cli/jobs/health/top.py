@@ -95,13 +95,13 @@ async def top(store: JobStore, form: Format, interval_ms: int, once: bool) -> No
 
 
 def screen(
-    overview: Overview | None, ended: Rates, trouble: str, now_unix_ms: int, height: int = 0
+    overview: Overview | None, ended: Rates, error_text: str, now_unix_ms: int, height: int = 0
 ) -> Group:
     """Return the overview as a rich layout; with a height, in at most so many lines."""
     clock = when(now_unix_ms)
     lines: list[Text | Table] = [Text(f"coord top  {clock}", style="bold")]
-    if trouble:
-        lines.append(Text(trouble, style="red"))
+    if error_text:
+        lines.append(Text(error_text, style="red"))
     if overview is not None:
         lines += [Text(line, style="red" if bad else "") for line, bad in head(overview)]
         tables, rest = fit_tables(
@@ -169,10 +169,10 @@ async def _live(store: JobStore, interval_ms: int) -> None:
         _keys() as left,
     ):
 
-        def draw(overview: Overview | None, ended: Rates, trouble: str) -> None:
+        def draw(overview: Overview | None, ended: Rates, error_text: str) -> None:
             now_unix_ms = timer.now_unix_ms()
             live.update(
-                screen(overview, ended, trouble, now_unix_ms, live.console.height), refresh=True
+                screen(overview, ended, error_text, now_unix_ms, live.console.height), refresh=True
             )
 
         await first_of(follow(store, draw, interval_ms), left.wait())
