@@ -22,6 +22,7 @@ lazy from coord.recipes.errors import (
     BarrierFull,
     Contended,
     GateDiffers,
+    LastInstance,
     LimitMismatch,
     NeverOpens,
     NotANumber,
@@ -59,6 +60,7 @@ lazy from coord.recipes.queue import Claimed, Counts, Done, Queue, QueueSettings
 lazy from coord.recipes.registry import Instance, Registry
 lazy from coord.recipes.rwlock import RWLock
 lazy from coord.recipes.semaphore import Semaphore
+lazy from coord.recipes.services.records import Drain, InstanceStatus
 lazy from coord.recipes.stm import Isolation, Transaction, transact
 
 __all__ = [
@@ -87,6 +89,7 @@ __all__ = [
     "DelayQueue",
     "Done",
     "DoubleBarrier",
+    "Drain",
     "Election",
     "Gate",
     "GateDiffers",
@@ -97,8 +100,10 @@ __all__ = [
     "IdQueue",
     "IdleLine",
     "Instance",
+    "InstanceStatus",
     "Isolation",
     "KeyChange",
+    "LastInstance",
     "Latch",
     "Leader",
     "Leadership",

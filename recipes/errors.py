@@ -58,6 +58,10 @@ class BarrierFull(Refused):
     """The barrier already has all its participants; the caller has not entered."""
 
 
+class LastInstance(Refused):
+    """No other instance of the service would get calls; nothing was drained."""
+
+
 class Undecodable(CoordError):
     """A value is damaged, was moved from another place, or needs a codec or key that is missing."""
 

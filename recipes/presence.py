@@ -162,12 +162,16 @@ class Presence:
     async def _under_a_session(self) -> None:
         try:
             async with liveness_session(self._client, self._ttl_ms) as session:
-                written = await self._appear(session, overwrites=not self._exclusive)
-                await while_kept(session, self._restore(session, written))
+                await self._keep(session)
         except SessionLost as error:
             self._background_loop.fails(error)  # and begin again at once
         finally:
             self._here.clear()
+
+    async def _keep(self, session: KeptLease) -> None:
+        """Keep the key in the store until the session ends."""
+        written = await self._appear(session, overwrites=not self._exclusive)
+        await while_kept(session, self._restore(session, written))
 
     def _changed(self) -> None:
         if (error := self._background_loop.error) is None:
@@ -207,10 +211,13 @@ class Presence:
                 continue
             if value == self._value:
                 break
+        self._note_here()
+        return written
+
+    def _note_here(self) -> None:
         self._background_loop.works()
         self.appearances += 1
         self._here.set()
-        return written
 
     async def _put(self, session: KeptLease, value: bytes, overwrites: bool) -> int:
         if overwrites:

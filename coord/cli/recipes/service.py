@@ -1,23 +1,29 @@
-"""`coord service`: register and list service instances."""
+"""`coord service`: register, list and drain service instances."""
 
 import asyncio
 from collections.abc import Sequence
 from functools import partial
+from itertools import groupby
 from typing import Any
 
 import click
 import msgspec
 
 from coord.cli.arguments import SECONDS
+from coord.cli.confirmation import YES, confirm
 from coord.cli.output import Format, Table, print_result, print_table, write_out
 from coord.cli.recipes.connection import with_aio_client
+from coord.durations import span_text
+from coord.recipes.errors import LastInstance
 from coord.recipes.parts.interfaces import SessionStore
+from coord.recipes.parts.timer import WallTimer
 from coord.recipes.registry import PREFIX, WEIGHT_MAX, Instance, Registry
+from coord.recipes.services.records import Drain, InstanceStatus, usable
 
 
 @click.group(name="service")
 def service() -> None:
-    """Register, list and follow running service instances.
+    """Register, list, follow and drain running service instances.
 
     An instance is the key services/NAME/ADDRESS under a lease; see coord.recipes.registry.
 
@@ -93,21 +99,34 @@ async def register(
 
 @service.command(name="list")
 @click.argument("name", required=False)
+@click.option(
+    "--all", "shows_all", is_flag=True, help="Show the state of every instance, also drained ones."
+)
 @_prefixed
 @write_out()
 @with_aio_client
-async def list_(client: SessionStore, form: Format, name: str | None, prefix: str) -> None:
+async def list_(
+    client: SessionStore, form: Format, name: str | None, shows_all: bool, prefix: str
+) -> None:
     """List running service instances.
 
-    Shows the instances of NAME, or of all services, sorted by address.
+    Shows the instances of NAME, or of all services, that get calls, sorted by address.
 
     \b
     Example:
         coord service list
+        coord service list search --all
         coord service list search -w json
     """
-    registry = Registry(client, prefix)
-    services = {name: await registry.lookup(name)} if name else await registry.services()
+    statuses = await Registry(client, prefix).statuses(name or None)
+    if shows_all:
+        _print_statuses(form, statuses)
+        return
+    services: dict[str, tuple[Instance, ...]] = {name: ()} if name else {}
+    for service_name, group in groupby(statuses, lambda status: status.service):
+        services[service_name] = usable(group)
+    if count := sum(status.state != "healthy" for status in statuses):
+        click.echo(f"coord: {count} drained or unhealthy; --all shows which", err=True)
 
     def print_text() -> None:
         for service_name, instances in services.items():
@@ -159,6 +178,116 @@ async def follow(client: SessionStore, form: Format, name: str, prefix: str) -> 
                 partial(_print_instances, live),
             )
             live = await instances.change()
+
+
+@service.command(name="drain")
+@click.argument("name")
+@click.argument("address")
+@click.option(
+    "--for", "duration_ms", type=SECONDS, help="Time until the drain expires. Default: 1h."
+)
+@click.option("--permanent", is_flag=True, help="Keep the drain until `coord service undrain`.")
+@click.option("--reason", default="", help="Reason to record with your name.")
+@YES
+@_prefixed
+@write_out()
+@with_aio_client
+async def drain(
+    client: SessionStore,
+    form: Format,
+    name: str,
+    address: str,
+    duration_ms: int | None,
+    permanent: bool,
+    reason: str,
+    yes: bool,
+    prefix: str,
+) -> None:
+    """Stop new calls to the instance of NAME at ADDRESS.
+
+    The instance keeps running, and stays drained if it restarts. Draining the last usable instance
+    needs confirmation.
+
+    \b
+    Example:
+        coord service drain search 10.0.0.7:80 --for 30m --reason "kernel update"
+        coord service drain search 10.0.0.7:80 --permanent
+    """
+    if permanent and duration_ms is not None:
+        raise click.UsageError("--for and --permanent cannot be used together")
+    add_drain = partial(
+        Registry(client, prefix).drain,
+        name,
+        address,
+        duration=None if duration_ms is None else duration_ms / 1000,
+        permanent=permanent,
+        reason=reason,
+    )
+    try:
+        added = await add_drain()
+    except LastInstance:
+        confirm(f"drain the last usable instance of {name}, so that callers find none", yes)
+        added = await add_drain(force=True)
+    print_result(
+        form,
+        {"service": name, "address": address, **msgspec.to_builtins(added)},
+        f"{address} of {name} is drained; {_expiry_text(added)}",
+    )
+
+
+@service.command(name="undrain")
+@click.argument("name")
+@click.argument("address")
+@_prefixed
+@write_out()
+@with_aio_client
+async def undrain(client: SessionStore, form: Format, name: str, address: str, prefix: str) -> None:
+    """Let the drained instance of NAME at ADDRESS get calls again.
+
+    \b
+    Example:
+        coord service undrain search 10.0.0.7:80
+    """
+    was_drained = await Registry(client, prefix).undrain(name, address)
+    print_result(
+        form,
+        {"service": name, "address": address, "was_drained": was_drained},
+        f"{address} of {name} {'is no longer' if was_drained else 'was not'} drained",
+    )
+
+
+def _print_statuses(form: Format, statuses: Sequence[InstanceStatus]) -> None:
+    header = ("service", "address", "state", "details")
+    rows = [
+        (status.service, status.instance.address, status.state, _details_text(status))
+        for status in statuses
+    ]
+    print_result(
+        form,
+        lambda: [{"state": status.state, **msgspec.to_builtins(status)} for status in statuses],
+        partial(print_table, header, rows),
+        Table(header, rows),
+    )
+
+
+def _details_text(status: InstanceStatus) -> str:
+    now_unix_ms = WallTimer().now_unix_ms()
+    details = []
+    if (drain := status.drain) is not None:
+        reason = f" ({drain.reason})" if drain.reason else ""
+        age = span_text(now_unix_ms - drain.since_unix_ms)
+        details += [f"drained {age} ago by {drain.by}{reason}", _expiry_text(drain)]
+    if (unhealthy := status.unhealthy) is not None:
+        age = span_text(now_unix_ms - unhealthy.since_unix_ms)
+        details.append(f"unhealthy for {age}: {unhealthy.reason}")
+    return "; ".join(details)
+
+
+def _expiry_text(drain: Drain) -> str:
+    if drain.until_unix_ms is None:
+        return "the drain is permanent"
+    left_ms = round(drain.until_unix_ms - WallTimer().now_unix_ms(), -3)
+    return f"the drain expires in {span_text(left_ms)}"
 
 
 def _metadata(pairs: Sequence[str]) -> dict[str, str]:
