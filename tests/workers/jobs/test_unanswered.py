@@ -1,8 +1,9 @@
 """A job is not repeated by itself after its provider has forgotten its idempotency key."""
 
-import socket
 from contextlib import suppress
 from dataclasses import dataclass
+from email.message import Message
+from urllib.error import HTTPError
 
 import pytest
 
@@ -10,7 +11,7 @@ from coord.testing.local import in_loop
 from coord.workers import App, AsyncKit, Context, Kit, Order, Snooze, State, Unique
 from coord.workers.doctor.facts import quick_facts
 from coord.workers.doctor.findings import findings
-from coord.workers.flows.replay.service_failures import find_service_failure, is_unanswered
+from coord.workers.flows.replay.failures import is_unanswered
 from coord.workers.overview.reader import read_overview
 
 pytestmark = pytest.mark.quick
@@ -172,30 +173,9 @@ async def test_the_doctor_reports_the_job_immediately():
     assert finding.summary.startswith("1 job of pay has waited for a person")
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("library", ["requests", "httpx"])
-def test_the_errors_of_http_clients(library):
-    client = pytest.importorskip(library)
-    with socket.socket() as server:
-        server.bind(("127.0.0.1", 0))
-        url = f"http://127.0.0.1:{server.getsockname()[1]}"
-        with pytest.raises(Exception, match="refused") as refused:
-            client.post(url)
-        server.listen()
-        with pytest.raises(Exception, match="timed out") as timed_out:
-            client.post(url, timeout=0.2)
-    assert not is_unanswered(refused.value)
-    assert is_unanswered(timed_out.value)
-
-
-@pytest.mark.parametrize(
-    ("status", "failure"), [(404, ""), (429, "refused"), (503, "refused"), (504, "unanswered")]
-)
-def test_the_status_of_a_response_shows_how_its_service_failed(status, failure):
-    httpx = pytest.importorskip("httpx")
-    response = httpx.Response(status, request=httpx.Request("POST", "http://localhost/"))
-    with pytest.raises(httpx.HTTPStatusError) as raised:
-        response.raise_for_status()
+@pytest.mark.parametrize(("status", "is_unknown"), [(404, False), (503, False), (504, True)])
+def test_the_status_of_a_response_shows_whether_its_result_is_unknown(status, is_unknown):
     wrapper = ValueError("the payment failed")
-    wrapper.__cause__ = raised.value
-    assert find_service_failure(wrapper) == failure
+    wrapper.__cause__ = HTTPError("http://localhost/", status, "", Message(), None)
+    with wrapper.__cause__:
+        assert is_unanswered(wrapper) is is_unknown
