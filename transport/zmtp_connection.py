@@ -56,9 +56,25 @@ class ConnectionEnded(Exception):
 class Connection:
     """A ZMTP connection over a stream socket."""
 
-    __slots__ = ("_decoder", "_interest", "_is_waiting", "_outgoing", "_owed_ready",
-                 "_queue_messages", "_scratch", "_sent_bytes", "_stream", "_traffic", "began_ms",
-                 "fileno", "heard_ms", "is_ready", "remote", "route", "ttl_ms")  # fmt: skip
+    __slots__ = (
+        "_decoder",
+        "_interest",
+        "_is_waiting",
+        "_outgoing",
+        "_queue_messages",
+        "_scratch",
+        "_sent_bytes",
+        "_stream",
+        "_traffic",
+        "_unsent_ready",
+        "began_ms",
+        "fileno",
+        "heard_ms",
+        "is_ready",
+        "remote",
+        "route",
+        "ttl_ms",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -93,7 +109,7 @@ class Connection:
         self._queue_messages = settings.queue_messages
         self._scratch = scratch
         self._interest = interest
-        self._owed_ready = ready(kind) if is_server else b""
+        self._unsent_ready = ready(kind) if is_server else b""
         first = GREETING if is_server else GREETING + ready(kind)
         self._outgoing: deque[bytes | memoryview] = deque((first,))
         self._is_waiting = not is_connected
@@ -228,7 +244,7 @@ class Connection:
         try:
             events = self._decoder.feed(bytes(self._scratch[:size_bytes]))
         except ZmtpError as error:
-            if self._owed_ready and isinstance(error, WrongSocketType):
+            if self._unsent_ready and isinstance(error, WrongSocketType):
                 self._outgoing.append(error_command(f"the connecting side {error}"))
                 with suppress(ConnectionEnded):  # the wrong type remains the reason
                     self.flush()
@@ -237,8 +253,8 @@ class Connection:
         for event in events:
             if type(event) is Ready:
                 self.is_ready = True
-                if self._owed_ready:
-                    self._outgoing.append(self._owed_ready)
+                if self._unsent_ready:
+                    self._outgoing.append(self._unsent_ready)
                     is_asked = True
             elif type(event) is Ping:
                 self.ttl_ms = event.ttl_ms

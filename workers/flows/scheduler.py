@@ -170,7 +170,7 @@ class Scheduler:
     def is_alone(self) -> bool:
         """Whether there is no other task that a call would have to wait for."""
         for task in self._tasks:
-            return len(self._tasks) == 1 and not task.owes_cancel
+            return len(self._tasks) == 1 and not task.has_pending_cancel
         return True
 
     async def settled(self) -> None:
@@ -281,7 +281,7 @@ class Scheduler:
         orphans = [
             task
             for task in self._tasks
-            if task.is_own and not (task.cancelling() or task.owes_cancel or task.is_orphan)
+            if task.is_own and not (task.cancelling() or task.has_pending_cancel or task.is_orphan)
             if not any(ancestor in self._tasks for ancestor in task.ancestors())
         ]
         for task in orphans:

@@ -176,7 +176,7 @@ class FlowTask[R](asyncio.Task[R]):
         super().cancel()
 
     @property
-    def owes_cancel(self) -> bool:
+    def has_pending_cancel(self) -> bool:
         """Whether a cancellation is postponed."""
         return True in self._postponed
 
@@ -236,7 +236,7 @@ class FlowTask[R](asyncio.Task[R]):
             self._thrown_through = []
             self._supervisor.on_pause()
         is_body = Activity.BODY in (previous_activity, self.activity) or resume == self._work.throw
-        if self.owes_cancel and not self._is_shielded(is_new_request=False):
+        if self.has_pending_cancel and not self._is_shielded(is_new_request=False):
             self.deliver_cancel()
             is_body = True
         self._supervisor.stir(is_body=is_body)

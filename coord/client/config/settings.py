@@ -60,7 +60,8 @@ class Settings:
             jitter.
         retry_ms_max: the longest such pause.
         heartbeat_ms: interval of heartbeats to a node with watches.
-        silence_ms: a node that owes an answer and is silent for this long counts as lost.
+        silence_ms: a node that has an unanswered request and is silent for this long counts as
+            lost.
         pending_max: maximum number of waiting requests; more raise Unavailable.
         pending_bytes_max: maximum size of unsent requests; more raise Unavailable.
         watch_backlog_bytes: a watch with so many unread bytes is paused until they are read.

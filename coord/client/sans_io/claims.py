@@ -70,8 +70,8 @@ class ClaimLane:
         self._write: Txn | None = None
         self._address = ""
         self._is_changed = False
-        self._is_owed = False  # whether the member has to react to the last message
-        self._owed_at_ms = 0.0
+        self._expects_reply = False  # whether the member has to react to the last message
+        self._reply_due_ms = 0.0
         self._failures = 0
         self._renew_at_ms = NEVER_MS
 
@@ -106,7 +106,7 @@ class ClaimLane:
         if now_ms >= self._renew_at_ms and self._write is None:
             self._write = Txn()  # the store deletes a silent writer
         avoid = ""
-        if self._is_owed and now_ms >= self._owed_at_ms:
+        if self._expects_reply and now_ms >= self._reply_due_ms:
             avoid = self._address
             self._routes.shun(avoid, now_ms + self._settings.attempt_ms)
         if (refusal := self._routes.refusal("", now_ms)) is not None:
@@ -125,24 +125,26 @@ class ClaimLane:
         number = self._number
         reserve = self._settings.use_reserve
         frame: WriteFrame | ClaimFrame
-        is_owed = True
+        expects_reply = True
         if not number:
             frame = WriteFrame(writer, 0, 0, (OpenWriter(),), reserve)
         elif self._write is not None:
             frame = WriteFrame(writer, number, number, (self._write,), reserve)
         else:
             # The notice for a repetition shows that the member still holds the claim.
-            is_owed = bool(self._demand.room) and (self._wants_notice or not self._is_changed)
-            frame = ClaimFrame(writer, number, *self._claim, self._demand, is_owed, reserve)
+            expects_reply = bool(self._demand.room) and (self._wants_notice or not self._is_changed)
+            frame = ClaimFrame(writer, number, *self._claim, self._demand, expects_reply, reserve)
         if not self._wire.send(address, client_frames.encode(frame)):
             self.step_at_ms = now_ms + self._settings.retry_ms
             return
         self._address = address
         self._is_changed = False
-        self._is_owed = is_owed
+        self._expects_reply = expects_reply
         # A withdrawal is repeated too: its claim may have been carried out, and the answer lost.
-        self.step_at_ms = now_ms + self._pacing.late_ms(0) if is_owed else _repeat_at_ms(now_ms)
-        self._owed_at_ms = self.step_at_ms
+        self.step_at_ms = (
+            now_ms + self._pacing.late_ms(0) if expects_reply else _repeat_at_ms(now_ms)
+        )
+        self._reply_due_ms = self.step_at_ms
 
     def received(self, frame: WriteReply | WriteRejected | ClaimWaiting, now_ms: float) -> None:
         """Handle a frame for this writer; those about earlier numbers are ignored."""
@@ -154,7 +156,7 @@ class ClaimLane:
         elif isinstance(frame, WriteRejected):
             self._rejected(frame, now_ms)
         elif self._write is None:
-            self._is_owed = False
+            self._expects_reply = False
             self._failures = 0
             self.step_at_ms = 0.0 if self._is_changed else _repeat_at_ms(now_ms)
             if self._wants_notice:
@@ -178,15 +180,17 @@ class ClaimLane:
             self._end(error_of(reply.code, reply.detail))
         else:
             self._is_changed = True
-            self._is_owed = False
+            self._expects_reply = False
             self._failures = 0
             self.step_at_ms = 0.0
 
     def _rejected(self, frame: WriteRejected, now_ms: float) -> None:
         if is_passing(frame.code):
             self._failures += 1
-            self._is_owed = frame.code != ErrorCode.TOO_MANY_REQUESTS  # then try another member
-            self.step_at_ms = self._owed_at_ms = now_ms + self._pacing.pause_ms(self._failures)
+            self._expects_reply = (
+                frame.code != ErrorCode.TOO_MANY_REQUESTS
+            )  # then try another member
+            self.step_at_ms = self._reply_due_ms = now_ms + self._pacing.pause_ms(self._failures)
         else:
             self._end(error_of(frame.code, frame.detail))
 
@@ -194,7 +198,7 @@ class ClaimLane:
         self._demand = _NOTHING
         self._write = None
         self._wants_notice = False
-        self._is_changed = self._is_owed = False
+        self._is_changed = self._expects_reply = False
         self._failures = 0
         self.step_at_ms = self._renew_at_ms
         self._sink.on_answer(answer)
@@ -203,7 +207,7 @@ class ClaimLane:
         """Repeat the open claim at another member."""
         if address == self._address and self.step_at_ms < self._renew_at_ms:
             self._address = ""
-            self._is_owed = False
+            self._expects_reply = False
             self.step_at_ms = 0.0
 
     def leader_changed(self) -> None:

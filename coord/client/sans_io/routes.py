@@ -478,7 +478,7 @@ class Routes:
     # --- time ---
 
     def tick(self, now_ms: float, watched: Callable[[str], bool]) -> list[str]:
-        """Send greetings to nodes that owe an answer, and as heartbeats.
+        """Send greetings to nodes with unanswered requests, and as heartbeats.
 
         Args:
             now_ms: the time now.

@@ -149,7 +149,7 @@ class _Stream:
         self._was_let_in = False
         # Progress requests are answered in rounds, each for the requests that came before it.
         self._asked = 0  # requests for the next round
-        self._owed = 0  # requests of this round
+        self._answers_due = 0  # requests of this round
         self._wanted = 0  # the revision that this round must reach
         self._behind: set[_Watcher] = set()  # those that have not reported it yet
         self.outbox = Outbox()
@@ -371,12 +371,12 @@ class _Stream:
 
     def _send_progress(self) -> None:
         """Finish the round of progress requests if no watch is behind, and begin the next one."""
-        while (self._owed or self._asked) and not self._behind:
-            if self._owed:
+        while (self._answers_due or self._asked) and not self._behind:
+            if self._answers_due:
                 self._answer_progress()
-            self._owed = min(self._asked, _CREATIONS_MAX)
+            self._answers_due = min(self._asked, _CREATIONS_MAX)
             self._asked = 0
-            if self._owed:
+            if self._answers_due:
                 self._wanted = self._member.revision
                 watchers = self._watchers.values()
                 # A watch that is complete beyond that revision need not report.
@@ -389,7 +389,7 @@ class _Stream:
         newest = self._member.revision
         common = min([newest, *(watcher.complete for watcher in watchers)])
         if common >= max([self._wanted, *(watcher.reported_revision for watcher in watchers)]):
-            for _ in range(self._owed):
+            for _ in range(self._answers_due):
                 self._respond(_NO_WATCH, common)
             return
         for watcher in watchers:  # no revision fits all

@@ -15,7 +15,7 @@ class PromotionChecks:
     def __init__(self, checks: RaftChecks) -> None:
         self._checks = checks
         self._committed = 0
-        self._owed: dict[int, int] = {}
+        self._catch_up_index: dict[int, int] = {}
         self._seen: Membership | None = None
 
     def observe(self, members: Membership) -> None:
@@ -23,12 +23,12 @@ class PromotionChecks:
         if members is not self._seen:
             self._seen = members
             for learner in members.learners:
-                self._owed.setdefault(learner, self._committed)
+                self._catch_up_index.setdefault(learner, self._committed)
             for voter in members.voters:
-                owed = self._owed.get(voter, 0)
-                if self._checks.durable_on(voter) < owed:
-                    raise Violation(f"node {voter} votes and has not caught up with {owed}")
-                self._owed[voter] = 0  # others may still consider it a learner
+                required = self._catch_up_index.get(voter, 0)
+                if self._checks.durable_on(voter) < required:
+                    raise Violation(f"node {voter} votes and has not caught up with {required}")
+                self._catch_up_index[voter] = 0  # others may still consider it a learner
         self._committed = self._checks.committed
 
 

@@ -113,7 +113,7 @@ def check_watch(record: WatchRecord, truth: Truth, *, healed: bool) -> None:
     delivered = _delivered_by_revision(record)
     if record.compact_revision is not None:
         _check_notice(record, truth)
-    first = _first_owed(record, truth, delivered)
+    first = _first_expected(record, truth, delivered)
     if first is None:
         return
     last = max([record.complete_to, *delivered])
@@ -160,7 +160,7 @@ def _delivered_by_revision(record: WatchRecord) -> dict[int, list[Event]]:
     return delivered
 
 
-def _first_owed(
+def _first_expected(
     record: WatchRecord, truth: Truth, delivered: Mapping[int, list[Event]]
 ) -> int | None:
     """Return the first revision that the watch must receive; None if that is unknown."""
@@ -194,17 +194,19 @@ def _check_notice(record: WatchRecord, truth: Truth) -> None:
         )
 
 
-def _explain(record: WatchRecord, revision: int, owed: list[Event], received: list[Event]) -> None:
+def _explain(
+    record: WatchRecord, revision: int, expected: list[Event], received: list[Event]
+) -> None:
     if not received:
         problem = "reliable: not told"
-    elif not owed:
+    elif not expected:
         problem = "filter: told, though it does not match"
-    elif len(received) != len(owed):
+    elif len(received) != len(expected):
         problem = "atomic: told in part"
     else:
         problem = "content, prev_kv or order differs"
     raise WatchViolation(
-        f"{problem} at revision {revision}; wish {record.wish}; owed {owed}; got {received}"
+        f"{problem} at revision {revision}; wish {record.wish}; expected {expected}; got {received}"
     )
 
 
