@@ -9,6 +9,7 @@ servers/, backups/             prepare a machine for production; save and restor
 security/                      users, roles, tokens and certificates
 benchmark/, demo/, version     `coord bench`, `coord demo` and `coord version`
 connection, access             how commands connect and log in
+confirmation                   asks before an action that is hard to undo
 embedded_warning               warns when a command changes the embedded store
 arguments, moments             parameter types for keys, leases and times
 settings, settings_file        options from the environment and from a file

@@ -33,10 +33,11 @@ async def test_a_stopped_instance_is_off_the_list_at_once_and_its_lease_revoked(
     cluster = LocalCluster()
     registry = Registry(cluster.client())
     async with registry.follow("search") as instances:
-        async with registry.register("search", A):
+        async with registry.register("search", A) as registration:
             assert await instances.change() == (A,)
+            lease = registration.lease
         assert await instances.change() == ()
-        assert cluster.store.lease_count == 0
+        assert (await cluster.client().time_to_live(lease)).remaining_ms == -1
 
 
 @in_loop

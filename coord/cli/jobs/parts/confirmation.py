@@ -8,6 +8,8 @@ from typing import Any
 
 import click
 
+from coord.cli.confirmation import YES as YES
+from coord.cli.confirmation import confirm as confirm
 from coord.errors import NotDone, Refused
 from coord.process.terminal import escaped_for
 from coord.workers.actions.plan import Plan, Planner, StalePlan, apply_confirmed
@@ -21,7 +23,6 @@ from coord.workers.jobs.role_fallback import if_permitted
 lazy from coord.workers.actions.jobs import Action, JobAction, plan_for_ids
 
 REASON = click.option("--reason", required=True, help="Reason to record with your name.")
-YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 FAILED_JOBS = click.option("--failed", is_flag=True, help="Retry only the failed jobs instead.")
 INTERRUPTED_JOBS = click.option(
     "--interrupted",
@@ -33,22 +34,6 @@ FORCE_RETRY = click.option(
     is_flag=True,
     help="Include runs of paused, removed or corrected schedules, and expired or replaced jobs.",
 )
-
-
-def confirm(what: str, yes: bool) -> None:
-    """Ask for confirmation of `what`, unless `yes` is set.
-
-    Raises:
-        UsageError: there is no terminal to ask on.
-        Abort: the answer is no.
-    """
-    if yes:
-        return
-    if not sys.stdin.isatty():
-        raise click.UsageError(
-            f"this would {what}; confirm with --yes", click.get_current_context()
-        )
-    click.confirm(f"This will {what}. Continue?", abort=True, err=True)
 
 
 async def confirm_plan[T](

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 from structlog.testing import capture_logs
 
-from coord.cli.jobs.parts import confirmation
+from coord.cli import confirmation
 from coord.version import VERSION
 from coord.workers import (
     App,

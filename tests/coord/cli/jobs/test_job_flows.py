@@ -206,6 +206,7 @@ def test_a_person_is_asked_before_a_retry_repeats_undone_work(
         with monkeypatch.context() as patch:
             terminal = SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))
             patch.setattr(confirmation, "sys", terminal)
+            patch.setattr("coord.cli.confirmation.sys", terminal)
             patch.setattr(click, "confirm", decline)
             assert retry() == (False, ["refund 1"])
             assert retry() == (True, [])
