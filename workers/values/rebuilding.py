@@ -1,9 +1,11 @@
 """Lets an object's own code create the attributes that are not stored, such as private ones.
 
-That code must not change a stored field, so the fields get their stored values again afterwards.
+Only the fields of an argument or result are stored. Its class may also derive other attributes,
+such as an index or a lock, in `__post_init__` or in a Pydantic validator. The receiver runs that
+code again to create them.
 
-If an attribute from `__post_init__` cannot be copied, such as a lock, that hook runs again to
-create it.
+The code has already run in the sender, so running it again must not change a field: a hook that
+adds tax to a price would add it twice. The fields therefore get their stored values afterwards.
 """
 
 from collections.abc import Callable, Mapping
@@ -24,8 +26,9 @@ def rebuild(
 ) -> tuple[Any, Attributes]:
     """Return an object on which the code of its class has run, and the attributes to set on it.
 
-    A model is validated. If that refuses or changes a field, its private attributes might not fit
-    the stored fields. They then come from its hooks alone, which get those fields.
+    A Pydantic model is validated. If validation fails or changes a field, its private attributes
+    might not fit the stored fields. The model is then restored like any other class: its fields are
+    set directly, and only its hooks run.
 
     Args:
         cls: a data class.
@@ -33,30 +36,36 @@ def rebuild(
         restore: creates an object from attributes, without validation.
     """
     attributes = read()
-    original = _snapshot(attributes)
+    original = _comparable(attributes)
+
+    def unmodified(used: Attributes) -> Attributes:
+        """Read the attributes again if the code of the class has changed a value in place."""
+        return used if _comparable(used) == original else read()
+
     is_model = hasattr(cls, "model_construct")
     instance = _validate(cls, attributes) if is_model else None
-    if instance is None or not (cls.__pydantic_custom_init__ or _has_fields(instance, attributes)):
-        if _snapshot(attributes) != original:
-            attributes = read()
+    is_usable = instance is not None and (
+        cls.__pydantic_custom_init__ or _has_stored_fields(instance, attributes)
+    )
+    if not is_usable:
+        attributes = unmodified(attributes)
         instance = restore(dict(attributes))
+        run_hooks = run_after_validators if is_model else run_post_init
         with suppress(TypeError, ValueError, AssertionError):  # the object was valid when sent
-            (run_after_validators if is_model else run_post_init)(instance)
-    if _snapshot(attributes) != original:
-        attributes = read()
-    return instance, select_changes(instance, attributes)
+            run_hooks(instance)
+    return instance, select_changes(instance, unmodified(attributes))
 
 
 def select_changes(instance: object, attributes: Mapping[str, Any]) -> Attributes:
     """Return the stored attributes that have to replace those of a newly constructed object.
 
-    The object keeps its equal parts, because its code may have linked them, as in an index.
+    The object keeps a collection or nested object that equals the stored one, because its code may
+    have linked to it, as from an index. Single values, such as numbers, are always replaced.
     """
     return {
         name: stored
         for name, stored in attributes.items()
-        if not isinstance(_snapshot(stored), dict | list | tuple)
-        or not _is_same(getattr(instance, name, None), stored)
+        if not (_has_parts(stored) and _is_same(getattr(instance, name, None), stored))
     }
 
 
@@ -68,6 +77,7 @@ def run_post_init(instance: object) -> None:
 
 
 def _validate(cls: Any, attributes: Attributes) -> Any:
+    """Return the model that Pydantic makes of the attributes; None if it fails."""
     keys = {name: key for name, key, _ in list_sent_fields(cls, cls.__pydantic_validator__)}
     given = {keys.get(name, name): attributes[name] for name in attributes}
     with suppress(msgspec.ValidationError):
@@ -76,20 +86,30 @@ def _validate(cls: Any, attributes: Attributes) -> Any:
     return None
 
 
-def _has_fields(model: Any, attributes: Attributes) -> bool:
+def _has_stored_fields(model: Any, attributes: Attributes) -> bool:
     fields = attributes.keys() & type(model).model_fields.keys()
     return all(_is_same(getattr(model, name), attributes[name]) for name in fields)
 
 
+def _has_parts(value: object) -> bool:
+    """Tell whether a value is a collection or an object with fields."""
+    try:
+        return isinstance(to_plain(value), dict | list | tuple)
+    except Exception:  # noqa: BLE001 - the value's own code may raise anything
+        return False
+
+
 def _is_same(first: object, second: object) -> bool:
-    # Plain forms are compared, because the links of constructed objects make them unequal.
     return first is second or (
-        type(first) is type(second) and _snapshot(first) == _snapshot(second)
+        type(first) is type(second) and _comparable(first) == _comparable(second)
     )
 
 
-def _snapshot(value: object) -> object:
-    """Return a value's plain form, or else an object that equals nothing."""
+def _comparable(value: object) -> object:
+    """Return a copy of a value's stored parts, or if that fails, an object that equals nothing.
+
+    The value's own `==` would not do, because it may also compare attributes that are not stored.
+    """
     try:
         return to_plain(value)
     except Exception:  # noqa: BLE001 - the value's own code may raise anything
