@@ -1,6 +1,9 @@
 """Keeps the turns of lanes under a fair limit, from their admission until a worker claims them.
 
-Workers claim the oldest ready job, so a customer with an old backlog would overtake every other
+A *lane* is the parked jobs with the same priority and limits, such as those of one customer. In
+each *round*, the steward admits jobs from the lanes in turn, which makes them ready.
+
+But workers claim the oldest ready job, so a customer with an old backlog would overtake every other
 customer's ready job, again and again. Invariant: a job is admitted only if the ready jobs of its
 queue are from its own lane or its own round. Otherwise the limit *drains*: it admits nothing until
 the last ready job is claimed. See `fair_windows` for how many jobs it then admits.
@@ -8,6 +11,8 @@ the last ready job is claimed. See `fair_windows` for how many jobs it then admi
 
 import asyncio
 from collections.abc import Callable, Iterable
+
+from attrs import Factory, define
 
 from coord.client.concurrency.tasks import first_of
 from coord.protocol.requests import SortOrder
@@ -20,7 +25,18 @@ from coord.workers.limits.mirror import LimitMirror
 from coord.workers.limits.rule import QUEUE
 from coord.workers.steward.chore import Tenure
 
-_ANY_LANES: LaneKey = (0, ())  # equals no lane that is under a limit
+
+@define
+class _ReadyJobs:
+    """Where the ready jobs under a fair limit may come from. Both are empty after a drain.
+
+    Attributes:
+        lanes: the lanes from which this steward has admitted jobs.
+        has_unknown_lanes: whether jobs may be left from before this steward saw the fair rule.
+    """
+
+    lanes: set[LaneKey] = Factory(set)
+    has_unknown_lanes: bool = False
 
 
 class FairTurns:
@@ -33,8 +49,8 @@ class FairTurns:
         self._lanes = mirror.lanes
         self._usage = mirror.usage
         self._wake = wake
-        self._ready_lanes: dict[str, LaneKey | None] = {}
-        """By fair limit, the lane whose jobs may be ready; None if there is none."""
+        self._ready_jobs: dict[str, _ReadyJobs] = {}
+        """Has an entry for each fair limit."""
         self._drains: dict[str, asyncio.Task[None]] = {}
         self._limits_changed = asyncio.Event()
 
@@ -44,22 +60,15 @@ class FairTurns:
         Raises:
             Unavailable: a queue could not be read or watched.
         """
-        ready_lanes = self._ready_lanes
         for limit in [limit for limit, drain in self._drains.items() if drain.done()]:
             self._drains.pop(limit).result()
-            ready_lanes[limit] = None
-        if ready_lanes.keys() != self._usage.fair_limits:
-            limits = sorted(self._usage.fair_limits)
-            ready_lanes = {limit: ready_lanes.get(limit, _ANY_LANES) for limit in limits}
-            self._ready_lanes = ready_lanes
-            self._limits_changed.set()
-        for lane in served if ready_lanes else ():
-            for limit in ready_lanes.keys() & lane[1]:
-                ready_lanes[limit] = lane if ready_lanes[limit] in (None, lane) else _ANY_LANES
-        for limit, ready_lane in ready_lanes.items():
-            if ready_lane is None or limit in self._drains or not self._lanes.needs(limit):
-                continue
-            if not self._lanes.is_alone(ready_lane, [limit]):
+            self._ready_jobs[limit] = _ReadyJobs()
+        if self._ready_jobs.keys() != self._usage.fair_limits:
+            self._update_fair_limits()
+        if self._ready_jobs:
+            self._note_served(served)
+        for limit in self._ready_jobs:
+            if limit not in self._drains and self._could_overtake(limit):
                 self._start_drain(limit)
         self._usage.draining = self._drains.keys()
 
@@ -68,7 +77,7 @@ class FairTurns:
         while True:
             await self._limits_changed.wait()
             self._limits_changed.clear()
-            if self._ready_lanes:
+            if self._ready_jobs:
                 await first_of(self._size_windows(on_resized), self._limits_changed.wait())
 
     async def close(self) -> None:
@@ -77,8 +86,30 @@ class FairTurns:
             drain.cancel()
         await asyncio.gather(*self._drains.values(), return_exceptions=True)
 
+    def _update_fair_limits(self) -> None:
+        self._ready_jobs = {
+            limit: self._ready_jobs.get(limit) or _ReadyJobs(has_unknown_lanes=True)
+            for limit in sorted(self._usage.fair_limits)
+        }
+        self._limits_changed.set()
+
+    def _note_served(self, served: Iterable[LaneKey]) -> None:
+        for lane in served:
+            _, lane_limits = lane
+            for limit in self._ready_jobs.keys() & lane_limits:
+                self._ready_jobs[limit].lanes.add(lane)
+
+    def _could_overtake(self, limit: str) -> bool:
+        """Tell whether a job waits for a limit while a job of another lane may be ready."""
+        if not self._lanes.needs(limit):
+            return False
+        ready = self._ready_jobs[limit]
+        return ready.has_unknown_lanes or any(
+            not self._lanes.is_alone(lane, [limit]) for lane in ready.lanes
+        )
+
     async def _size_windows(self, on_resized: Callable[[list[str]], None]) -> None:
-        windows = FairWindows(self._ready_lanes)
+        windows = FairWindows(self._ready_jobs)
         async with Mirror(self._client, self._places.workers) as registry:
             changed_keys = list(registry.keys)
             while True:
