@@ -1,3 +1,3 @@
 """The version of coord; a test compares it with the one in pyproject.toml."""
 
-VERSION = "0.13.0"
+VERSION = "0.14.0"

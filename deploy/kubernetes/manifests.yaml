@@ -10,8 +10,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.13.0
-    helm.sh/chart: coord-0.13.0
+    app.kubernetes.io/version: 0.14.0
+    helm.sh/chart: coord-0.14.0
 spec:
   podSelector:
     matchLabels:
@@ -41,8 +41,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.13.0
-    helm.sh/chart: coord-0.13.0
+    app.kubernetes.io/version: 0.14.0
+    helm.sh/chart: coord-0.14.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -64,8 +64,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.13.0
-    helm.sh/chart: coord-0.13.0
+    app.kubernetes.io/version: 0.14.0
+    helm.sh/chart: coord-0.14.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -87,8 +87,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.13.0
-    helm.sh/chart: coord-0.13.0
+    app.kubernetes.io/version: 0.14.0
+    helm.sh/chart: coord-0.14.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -112,8 +112,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.13.0
-    helm.sh/chart: coord-0.13.0
+    app.kubernetes.io/version: 0.14.0
+    helm.sh/chart: coord-0.14.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -134,8 +134,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.13.0
-    helm.sh/chart: coord-0.13.0
+    app.kubernetes.io/version: 0.14.0
+    helm.sh/chart: coord-0.14.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -156,8 +156,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.13.0
-    helm.sh/chart: coord-0.13.0
+    app.kubernetes.io/version: 0.14.0
+    helm.sh/chart: coord-0.14.0
 spec:
   replicas: 1
   selector:
@@ -185,7 +185,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: console
-          image: "coord:0.13.0"
+          image: "coord:0.14.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -229,8 +229,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.13.0
-    helm.sh/chart: coord-0.13.0
+    app.kubernetes.io/version: 0.14.0
+    helm.sh/chart: coord-0.14.0
 spec:
   selector:
     matchLabels:
@@ -257,7 +257,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: steward
-          image: "coord:0.13.0"
+          image: "coord:0.14.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -308,10 +308,10 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.13.0
-    helm.sh/chart: coord-0.13.0
+    app.kubernetes.io/version: 0.14.0
+    helm.sh/chart: coord-0.14.0
   annotations:
-    coord/pod-checksum: "eb47fcfd2ef2f6f81949e4c686671eb82812013d368361f1693eb6e45a3a614c"
+    coord/pod-checksum: "f01efa4fdc2db5d084e96e31e298587d7a9162d9c8f2bbc7e35e2cb337829af2"
 spec:
   serviceName: coord-members
   replicas: 3
@@ -362,7 +362,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: member
-          image: "coord:0.13.0"
+          image: "coord:0.14.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:

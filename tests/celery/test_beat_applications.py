@@ -235,7 +235,7 @@ def test_the_stored_list_of_applications_stays_readable():
 def test_only_native_workers_fire_the_schedules_of_a_stopped_beat(workers, postponed):
     async def test(client):
         for name, served in workers.items():
-            entry = WorkerEntry(name, "host", 1, "0.12.0", tuple(served), 1)
+            entry = WorkerEntry(name, "host", 1, "0.13.0", tuple(served), 1)
             await client.put(Places().workers + name.encode(), msgspec.json.encode(entry))
         queues = {"first": "celery.beat", "mail": "celery.beat@mail", "spaced": "celery.a.beat"}
         assert await without_beat(client, Places(), queues | {"native": "other"}) == postponed

@@ -18,7 +18,7 @@ import tomllib
 from collections import defaultdict
 from pathlib import Path
 
-TESTS_COMMIT = "a4ba936a4"
+TESTS_COMMIT = "c4a842b91"
 """The source of the tests: the previous release, or a later commit with the same behaviour.
 
 The tests use internal names, so after a large renaming or cleanup they come from its last commit.

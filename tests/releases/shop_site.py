@@ -12,8 +12,8 @@ from pathlib import Path
 from coord.testing.local_cluster import stop
 
 ROOT = Path(__file__).resolve().parents[2]
-PREVIOUS_COMMIT = "388a96ce"
-PREVIOUS = ROOT / "tests/golden/releases/0.12.0"
+PREVIOUS_COMMIT = "c4a842b9"
+PREVIOUS = ROOT / "tests/golden/releases/0.13.0"
 PATIENCE_S = 200
 _WITH_CHEAP_HASHES = """
 import runpy, coord.auth.scram

@@ -47,7 +47,7 @@ async def test_a_worker_is_registered_as_long_as_its_session_lasts() -> None:
 
 
 @pytest.mark.parametrize(
-    ("version", "waits"), [("0.9.0", True), ("0.11.0", True), ("0.12.0", False), ("1.0", False)]
+    ("version", "waits"), [("0.9.0", True), ("0.12.0", True), ("0.13.0", False), ("1.0", False)]
 )
 @in_loop
 async def test_a_worker_takes_no_jobs_alongside_one_that_is_too_old(

@@ -44,7 +44,7 @@ log = EventLog("workers")
 class Result(NamedTuple):
     """Why a reload has failed ("" if it has succeeded), and whether repeating it may help.
 
-    After a success, `loaded` describes the code; workers of 0.12.0 leave it empty.
+    After a success, `loaded` describes the code.
     """
 
     cause: str = ""
@@ -53,7 +53,7 @@ class Result(NamedTuple):
     loaded: str = ""
 
     def encode(self) -> bytes:
-        """Return a line of JSON. Commands of 0.12.0 read three items, the second after failures."""
+        """Return a line of JSON with three items; the second depends on the outcome."""
         return _line((self.cause, self.loaded or self.is_temporary, self.is_postponed))
 
     @classmethod

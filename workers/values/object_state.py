@@ -2,9 +2,6 @@
 
 A type note carries these attributes in the form in which a journal stores the result of a step.
 It never carries the private attributes or the excluded fields of a model.
-
-Below format level 9, a journal still stores those for the arguments and signals that its function
-has read.
 """
 
 from collections import deque

@@ -81,7 +81,7 @@ def run_of(held: HeldJob) -> RunJob:
     """Return the message that starts a job."""
     return RunJob(
         held.run, str(held.id), held.attempt, held.kv.value, held.position, (), held.token, None,
-        held.is_key_expired, accepts_run_reads=True,
+        held.is_key_expired,
     )  # fmt: skip
 
 

@@ -13,7 +13,7 @@ from attrs.validators import and_, ge, le, matches_re
 from coord.aliases import ALIAS, Duration, aliased, seconds
 from coord.workers.child_protocol import LOG_BYTES_MAX, LOG_HEAD_BYTES
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL, RELEASES
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.queue_patterns import check_queue_or_pattern, is_pattern, is_served
 
@@ -179,6 +179,15 @@ def _validate_excluded_queues(
             raise ValueError(f"{queue!r} is excluded, but matches no queue pattern, such as '*'")
 
 
+def _validate_format_level(_settings: object, _field: object, level: int) -> None:
+    if not OLDEST_LEVEL <= level <= NEWEST_LEVEL:
+        raise ValueError(
+            f"this version cannot write format level {level}: remove --format-level and"
+            f" COORD_WORKER_FORMAT_LEVEL, or use {OLDEST_LEVEL} to be able to go back to coord"
+            f" {RELEASES[OLDEST_LEVEL]}. The data of all levels up to {NEWEST_LEVEL} is still read"
+        )
+
+
 def _validate_queue_slots(
     instance: WorkerSettings, attribute: object, value: Mapping[str, int]
 ) -> None:
@@ -261,7 +270,7 @@ class WorkerSettings(_WorkerSettingsAliases):
     queue_slots: Mapping[str, int] = field(
         factory=dict, validator=_validate_queue_slots, hash=False
     )
-    format_level: int = field(default=NEWEST_LEVEL, validator=[ge(OLDEST_LEVEL), le(NEWEST_LEVEL)])
+    format_level: int = field(default=NEWEST_LEVEL, validator=_validate_format_level)
     excluded_queues: tuple[str, ...] = field(default=(), validator=_validate_excluded_queues)
     max_jobs: int = field(default=0, validator=ge(0))
     max_idle: float = field(default=0.0, converter=_idle_seconds, validator=ge(0))

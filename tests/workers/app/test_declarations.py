@@ -99,7 +99,7 @@ class Deploy:
         known = KnownFunctions(functions={function: Parameters()})
         required = (it.name for it in msgspec.structs.fields(WorkerEntry) if it.required)
         entry: dict[str, object] = dict.fromkeys(required, 0)
-        entry |= {"name": name, "host": "h", "version": "0.12.0", "queues": []}
+        entry |= {"name": name, "host": "h", "version": "0.13.0", "queues": []}
         entry |= {"tags": release.tags, "functions": known.hash}
         await self.client.put(PLACES.workers + name.encode(), msgspec.json.encode(entry))
         await self.client.put(PLACES.functions_of(known.hash, name), encode_functions(known))

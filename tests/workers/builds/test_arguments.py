@@ -13,7 +13,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from coord.errors import Misuse, Refused
+from coord.errors import Misuse
 from coord.recipes import Contended, StorageUnavailable
 from coord.workers import App, BadArguments, Context, Flow, JobFailed, Kit, NoRetry, Skip
 from coord.workers.builds import actions as build_actions
@@ -363,15 +363,6 @@ def test_a_deletion_that_cannot_reach_the_blobs_is_finished_by_repeating_it(site
     moved.replace(site.blobs)
     delete()
     assert os.listdir(site.blobs) == ["coord-values"]
-
-
-def test_a_deletion_waits_for_the_upgrade_of_all_workers(site):
-    site.publish("ann")
-    site.call(lambda jobs: jobs.client.put(jobs.places.workers + b"old"))
-    site.kit.advance(seconds=2)
-    with pytest.raises(Refused, match="deleting a build needs format level 9"):
-        site.index.delete("ann")
-    assert site.versions() == {"index:customer=ann": 1}
 
 
 def test_the_doctor_reports_the_failures_of_one_function_together(site):

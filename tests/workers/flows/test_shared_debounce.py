@@ -5,7 +5,6 @@ import random
 import pytest
 
 from coord.workers import App, Context, Flow, Kit, NoRetry, State, Unique
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from tests.tiers import sampled
 
 HISTORIES_PER_CASE = 10
@@ -157,16 +156,3 @@ def test_the_deliberate_failure_of_a_shared_job_undoes_each_workflow():
         kit.advance(minutes=1)
         assert [handle.status().state for handle in handles] == [State.DEAD] * 2
         assert sorted(undone) == [0, 1]
-
-
-def test_below_level_9_a_call_with_another_priority_gets_its_own_job(monkeypatch):
-    async def is_at_most_8(_, level):
-        return level < 9
-
-    monkeypatch.setattr(FormatLevel, "is_reached", is_at_most_8)
-    index = Index()
-    with Kit(index.app) as kit:
-        handles = [index.rebuild.options(priority=priority).enqueue() for priority in (4, 9, 9)]
-        assert len({handle.id.item[1:] for handle in handles}) == 2
-        kit.advance(minutes=1)
-        assert [handle.status().state for handle in handles] == [State.DONE] * 3

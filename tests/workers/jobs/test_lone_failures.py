@@ -24,8 +24,6 @@ from coord.workers import (
     Unique,
 )
 from coord.workers.job_reasons import _explain_delay
-from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
-from coord.workers.jobs.fleet.format_level import announcing
 
 SKIPPED = Order("account.{item}", on_dead="skip")
 
@@ -86,10 +84,6 @@ class Shop:
     def explain(self, handle):
         return _explain_delay(self.kit._world.store.job_space, handle.status().job).words
 
-    def add_old_worker(self):
-        self.kit.client.put(self.app.places.workers + b"old", b"")
-        self.kit.client.txn(success=announcing(self.app.places, "old", 0, OLDEST_LEVEL))
-
     def count_aside(self):
         return len(self.kit.client.get(self.app.places.aside(), prefix=True).kvs)
 
@@ -118,16 +112,6 @@ def test_stated_retries_are_obeyed(options):
         shop.start_report(Drained("out"))
         kit.advance(minutes=55)
         assert (bad.status().state, shop.notes) == (State.LATER, [])
-
-
-def test_nothing_is_given_up_while_a_worker_of_the_previous_release_runs():
-    shop = Shop(order=SKIPPED)
-    with shop as kit:
-        shop.add_old_worker()
-        bad = shop.send.enqueue(-1)
-        shop.send.enqueue(1)
-        kit.advance(minutes=30)
-        assert "until all workers use format level 9" in shop.explain(bad)
 
 
 def test_the_first_victim_of_an_outage_is_waited_for_although_no_other_job_can_fail():

@@ -205,23 +205,6 @@ async def test_a_lookup_reads_only_the_matches_and_older_jobs(cluster: LocalClus
 
 
 @in_loop
-async def test_a_worker_of_0_12_ends_the_trust_in_the_index(cluster: LocalCluster) -> None:
-    store = JobStore(cluster.client())
-    places = store.places
-    await mark_tags_indexed(store.client, places)
-    registration = [
-        ops.put(places.workers + b"old"),
-        ops.delete(places.tombstones, range_end=places.data_epoch),
-    ]
-    await store.client.txn(success=registration)
-    await mark_tags_indexed(store.client, places)
-    await enqueue(store, 100)
-    spawned = await enqueue(store, 1, "acme")
-    await store.client.txn(success=[ops.delete(places.queue("q").tags, prefix=True)])
-    assert [status.id async for status in store.every(tag="acme")] == spawned
-
-
-@in_loop
 async def test_the_stored_form_of_the_index(cluster: LocalCluster) -> None:
     store = JobStore(cluster.client())
     await mark_tags_indexed(store.client, store.places)

@@ -11,7 +11,6 @@ import msgspec
 import pytest
 
 from coord import Misuse
-from coord.errors import Refused
 from coord.protocol.requests import LeaseRevoke
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.timer import WallTimer
@@ -240,11 +239,6 @@ async def test_only_a_queue_that_counts_jobs_can_be_fair(cluster: LocalCluster, 
         await LimitStore(cluster.client()).set(name, rule)
 
 
-@in_loop
-async def test_a_fair_rule_needs_format_level_9(cluster: LocalCluster) -> None:
+def test_the_stored_form_of_a_fair_rule() -> None:
     assert encode_rule(Limit(fair=True)) == b'{"fair":true}'
     assert decode_rule(b'{"fair":true}') == Limit(fair=True)
-    service = Service(cluster)
-    async with service.worker("w", 1, format_level=8):
-        with pytest.raises(Refused, match="`fair` of a Limit needs format level 9"):
-            await service.limits.set("queue.parse", Limit(fair=True))

@@ -28,7 +28,6 @@ from coord.workers import (
 from coord.workers.app import operations
 from coord.workers.doctor.relays import RelayReport
 from coord.workers.jobs.fleet.format_level import FormatLevel
-from coord.workers.outbox import applying
 from coord.workers.outbox import relay as relay_module
 from coord.workers.outbox.rows import decode_any_row, encode_operation, encode_row
 
@@ -271,22 +270,6 @@ def test_a_restricted_outbox_reaches_only_its_queues(shop):
     shop.outbox._write_operation(shop.db, operations.SaveSchedule(name="of_another_team"))
     assert shop.commit_and_relay() == 0
     assert "not limited to a queue" in shop.reasons()[0]
-
-
-def test_an_operation_needs_format_level_9(shop, monkeypatch):
-    async def is_reached(_, level):
-        return level < 9
-
-    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
-    with pytest.raises(applying.LevelNotReached):
-        shop.outbox.start(shop.db, shop.pipeline())
-
-
-def test_a_relay_of_level_8_does_not_see_an_operation(shop):
-    shop.outbox.start(shop.db, shop.pipeline())
-    job = shop.outbox.add(shop.db, shop.load.call(1))
-    of_level_8 = "SELECT id FROM coord_outbox WHERE SUBSTR(job, 11, 16) = ?"
-    assert shop.db.execute(of_level_8, [shop.relay._space]).fetchall() == [(job.id,)]
 
 
 def test_a_missing_table_names_the_remedy(shop):

@@ -5,8 +5,6 @@ from datetime import date, timedelta
 import pytest
 
 from coord.workers import App, Context, Kit, NoRetry, PipelineBuilder, QueueSize, Snooze, all_done
-from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
-from coord.workers.jobs.fleet.format_level import announcing
 
 FIRST_DAY = date(2026, 3, 1)
 
@@ -75,13 +73,10 @@ def test_a_corrected_run_does_not_wait_for_a_run_that_waits_for_input():
     assert nights.loaded == [1, 2]
 
 
-@pytest.mark.parametrize("reason", ["no input", "has started", "old worker"])
+@pytest.mark.parametrize("reason", ["no input", "has started"])
 def test_other_runs_keep_their_turn(reason):
     nights = Nights(has_first_stage=reason == "has started")
     with nights.kit as kit:
-        if reason == "old worker":
-            kit.client.put(nights.app.places.workers + b"old", b"")
-            kit.client.txn(success=announcing(nights.app.places, "old", 0, OLDEST_LEVEL))
         if reason != "no input":
             nights.upload(1, is_bad=True)
         nights.upload(2)

@@ -7,8 +7,6 @@ import pytest
 from coord.testing.local import in_loop, settle
 from coord.workers import JobStore, Limit
 from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF
-from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
-from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.jobs.job import Attempt, Job
 from coord.workers.jobs.states import State
 from coord.workers.limits.chore import AdmissionChore
@@ -102,15 +100,10 @@ async def test_a_waiting_retry_can_be_woken_or_cancelled():
         assert await drain(world) == ["woken", "before"]
 
 
-@pytest.mark.parametrize("obstacle", ["an old worker", "a pause"])
 @in_loop
-async def test_a_retry_keeps_its_place_with(obstacle):
+async def test_a_retry_keeps_its_place_in_a_paused_queue():
     async with at_work(JobWorld(), DueChore) as world:
-        if obstacle == "a pause":
-            await JobStore(world.client, world.places, world.timer).pause("q")
-        else:
-            await world.client.put(world.places.workers + b"old", b"")
-            await world.client.txn(success=announcing(world.places, "old", 0, OLDEST_LEVEL))
+        await JobStore(world.client, world.places, world.timer).pause("q")
         await enqueue_retry(world)
         await world.enqueue(Job("before"))
         await world.advance(1000)

@@ -24,9 +24,6 @@ from coord.workers import (
     State,
     StepFailed,
 )
-from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
-from coord.workers.jobs.fleet.format_level import announcing
-from coord.workers.jobs.job import OBJECT_JOURNAL_FORMAT
 from coord.workers.jobs.lifecycle.durable import mark_of
 from coord.workers.testing.kit_world import Stuck
 from coord.workers.values.note_writer import NoteWriter
@@ -169,7 +166,7 @@ def test_no_argument_result_or_signal_stores_a_private_attribute(value):
     assert all(readings)
 
 
-def test_a_journal_follows_the_format_level_of_its_space():
+def test_a_journal_with_a_restored_model_has_format_6():
     app = App()
 
     @app.job
@@ -181,18 +178,10 @@ def test_a_journal_follows_the_format_level_of_its_space():
     def fail_twice() -> None:
         raise ExceptionGroup("both", [ConnectionError(), TimeoutError()])
 
-    def format_of_new_journal():
-        kit.run()
+    with Kit(app) as kit:
         handle = order.enqueue(Invoice(cents=5))
         kit.run()
-        return mark_of(handle.status().job).format
-
-    with Kit(app) as kit:
-        (announcement,) = announcing(app.places, "old", 0, OLDEST_LEVEL)
-        kit.client.txn(success=[announcement])
-        assert format_of_new_journal() <= OBJECT_JOURNAL_FORMAT
-        kit.client.delete(announcement.key)
-        assert format_of_new_journal() == 6
+        assert mark_of(handle.status().job).format == 6
 
 
 def test_the_result_of_a_step_keeps_its_private_attributes():

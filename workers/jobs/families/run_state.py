@@ -2,7 +2,7 @@
 
 The job's success stores the state "sending", with a request under ``review/``. So does whatever
 enqueues a member again. The steward answers with the final state once no member holds the run.
-Every reader of a run's outcome thus sees the same state. This needs format level 9.
+Every reader of a run's outcome thus sees the same state.
 """
 
 from collections.abc import Sequence
@@ -59,7 +59,7 @@ def build_run_outcome_ops(
         return sending_ops
     if not job.is_durable:
         return final_ops
-    # Its children may have spawned jobs. Only level 9 counts children.
+    # Its children may have spawned jobs.
     for family in (CHILDREN + branch.family, branch.family):
         has_no_members = ops.missing(FamilyKeys(places).added(family), prefix=True)
         sending_ops = [ops.txn([has_no_members], final_ops, sending_ops)]

@@ -7,8 +7,7 @@ this one. A durable function gives up its limits while it waits, so it also ente
 
 - A call replaces the waiting job if they differ in function, queue, priority, group, limits or
   argument names. The new job has the same number, so the old ID still leads to it; see `moves`. If
-  the waiting job has another policy, the call acts like `replace`. Below format level 9, a call
-  with another queue or priority gets a separate job.
+  the waiting job has another policy, the call acts like `replace`.
 - A job that serves a durable function and any other caller is no function's child. The entry of its
   key lists its owners, and it is cancelled with the last of them; see `ownership`.
 - Calls from different stages of pipelines, or from inside and outside a pipeline, get separate

@@ -1,7 +1,7 @@
 """The older fields of a schedule's state and backfill, and the wrappers of a backfill.
 
 Decisions use only `Interval` records. Data written by 0.4.0 has none, so they are derived from the
-older fields. Those fields are still written and shown, and 0.12.0 reads some of them.
+older fields. Those fields are still written and shown.
 """
 
 import msgspec

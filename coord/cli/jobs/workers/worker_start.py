@@ -15,7 +15,7 @@ from coord.cli.settings import ConfigurableCommand
 from coord.monitoring.address import http_address_fault
 from coord.process.log_options import LOG_FORMATS, LOG_LEVELS
 from coord.protocol.limits import LEASE_TTL_MS_MAX
-from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.worker.settings import (
     APP_PATTERN,
     CLEANUP_S,
@@ -280,10 +280,10 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 )
 @click.option(
     "--format-level",
-    type=click.IntRange(OLDEST_LEVEL, NEWEST_LEVEL),
+    type=int,
     default=NEWEST_LEVEL,
     show_default=True,
-    help="Keep the job space at this format level, so that you can return to an older release.",
+    help="Keep the job space at this format level, so that you can return to the previous release.",
 )
 @click.option(
     "--no-steward",

@@ -15,7 +15,7 @@ from tests.workers.console.served import bury
 
 def end_a_worker(browser, command, pid, shows):
     jobs = browser.jobs
-    entry = WorkerEntry("w1", socket.gethostname(), pid, "0.12.0", ("mail",), 1)
+    entry = WorkerEntry("w1", socket.gethostname(), pid, "0.13.0", ("mail",), 1)
     browser.call(lambda: jobs.client.put(jobs.places.workers + b"w1", msgspec.json.encode(entry)))
 
     def commands():

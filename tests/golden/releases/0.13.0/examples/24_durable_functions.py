@@ -44,7 +44,7 @@ class Month:
     number: int
 
     @property
-    def next(self) -> "Month":
+    def next(self) -> Month:
         """The following month."""
         return Month(self.year + self.number // 12, self.number % 12 + 1)
 
