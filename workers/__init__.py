@@ -5,7 +5,7 @@
     app = App()
 
     @app.job(queue="mail")
-    def send(ctx: Context, to: str) -> int: ...
+    def send(ctx: Context, to: str) -> None: ...
 
 Names are imported on first use, because many commands need only a few of them.
 """

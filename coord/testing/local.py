@@ -7,7 +7,7 @@ network, disk or concurrency.
     async def test_a_key_goes_with_its_lease() -> None:
         cluster = LocalCluster()
         client = cluster.client()
-        async with client.session(ttl_ms=1000) as session:
+        async with client.session(ttl=1) as session:
             await client.put("a", "1", lease=session.lease)
             session.stall()
             cluster.advance(by=1)

@@ -11,7 +11,8 @@ class App(Builds, EventHandlers, Declarations):
         app = App()
 
         @app.job(queue="mail", max_attempts=3)
-        def send(to: str, body: str = "") -> int: ...
+        def send(to: str, body: str = "") -> str:
+            return f"sent to {to}"
 
         handle = send.enqueue("ann@example.org")  # from anywhere
         handle.result(timeout=30)  # once a worker has run it

@@ -95,7 +95,7 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
     def options(self, **changes: Unpack[StepChanges]) -> AsyncSteps:
         """Return an object whose `step` and `undo` use these options.
 
-            flow.options(max_attempts=3, hard_limit="1m").step(charge, order)
+            await flow.options(max_attempts=3, hard_limit="1m").step(charge, order)
 
         Raises:
             Misuse: an option does not exist, or its value is invalid.

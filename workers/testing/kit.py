@@ -2,7 +2,7 @@
 
     def test_a_letter_is_sent() -> None:
         with Kit(app) as kit:
-            handle = send.options(delay_ms=60_000).enqueue("ann")
+            handle = send.options(delay="1m").enqueue("ann")
             kit.run()
             assert handle.status().state is State.LATER
             kit.advance(minutes=1)
