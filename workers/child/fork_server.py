@@ -1,8 +1,9 @@
 """A process that has imported the application, and forks the children of its worker (Linux).
 
-Its standard input is a socket. Each request is the index of a new child, with its three pipes. It
-answers with Forked, and later sends Exited, because only a parent learns how a process has ended.
-It runs no jobs and no hooks, and ends after its last child once the socket is closed.
+Its standard input is a socket. Each request is the index of a new child, with three descriptors: a
+socket for the child's jobs, a pipe for its answers, and a pipe for its output. The server answers
+with Forked, and later sends Exited, because only a parent learns how a process has ended.
+It runs no jobs and no hooks, and ends after its last child once its standard input is closed.
 """
 
 import gc

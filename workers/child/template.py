@@ -5,8 +5,9 @@ forked through a short-lived process, so that the worker can adopt it and then n
 the template. Only a worker with `--reload` keeps it.
 
 Standard input is a socket, and a byte on standard output says that the template is ready. Each
-request is the index of a new child, with its three pipes. The answer is a line with its process id.
-The fork continues when the worker has sent it a byte.
+request is the index of a new child, with a socket for its jobs and two pipes for its answers and
+its output. The answer is a line with its process id. The fork continues when the worker has sent it
+a byte.
 """
 
 import os
