@@ -150,6 +150,8 @@ class Registry:
         if permanent and duration is not None:
             raise Misuse("a permanent drain has no duration; pass only one of them")
         duration_ms = None if permanent else to_ms("duration", duration, DRAIN_MS)
+        if duration_ms is not None and duration_ms <= 0:
+            raise Misuse(f"duration must be more than 0, got {duration!r}")
         drains = self._drains(service)
         return await drains.add(address, duration_ms, by=this_person(), reason=reason, force=force)
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Generator
+from collections.abc import Awaitable, Callable, Generator
 from types import TracebackType
 from typing import Any, Protocol
 
@@ -117,6 +117,7 @@ class Session:
         self.blocked_ms_max = blocked_ms_max
         self.patient = patient
         self._explain: Callable[[], str] = str  # set by the client that renews the lease
+        self._before_close: Callable[[], Awaitable[None]] | None = None  # set by a recipe
         self._pid = process.pid
         self.lost = Lost(
             lambda: self._open and (self._is_inherited or client._has_ended(self.lease)),
@@ -187,6 +188,8 @@ class Session:
         If the cluster cannot be reached within a second, the lease expires by itself. No effect if
         already closed or lost.
         """
+        if self._before_close is not None and not self._is_inherited:
+            await self._before_close()
         if not self._open or self._is_inherited:
             return
         self._open = False

@@ -15,6 +15,8 @@ read, so no process overwrites a concurrent change.
 
 import asyncio
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
 from types import TracebackType
 from typing import Protocol, Self, cast
 
@@ -26,6 +28,7 @@ from coord.client import ops
 from coord.client.concurrency.tasks import first_of, first_result
 from coord.client.ops import Text
 from coord.client.retrying import RETRY_S, pause_before_retry
+from coord.client.session import Session
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import LeaseTimeToLiveReply
@@ -118,7 +121,8 @@ class Registration(Presence):
     async def _keep(self, session: KeptLease) -> None:
         self._session = session
         try:
-            await while_kept(session, self._maintain(session))
+            with self._leaving_before_close(session):
+                await while_kept(session, self._maintain(session))
         except asyncio.CancelledError:
             self._here.clear()
             await self._hand_over(session.lease)
@@ -129,6 +133,22 @@ class Registration(Presence):
             if self._health is not None:
                 log.warning("the health check of %r has no effect: %s", self.key, error)
             await super()._keep(session)  # which only needs the permission to write
+
+    @contextmanager
+    def _leaving_before_close(self, session: KeptLease) -> Iterator[None]:
+        """Hand the key over even if the client is closed first, as it is when a program exits."""
+
+        async def leave() -> None:
+            if self._is_shared:
+                await self._leave()
+
+        if isinstance(session, Session):
+            session._before_close = leave
+        try:
+            yield
+        finally:
+            if isinstance(session, Session):
+                session._before_close = None
 
     async def _maintain(self, session: KeptLease) -> None:
         late_lease = None

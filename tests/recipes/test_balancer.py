@@ -1,6 +1,7 @@
 """The balancer: even turns over the living, none for the dead."""
 
 from collections import Counter
+from contextlib import ExitStack, suppress
 
 import attrs
 import pytest
@@ -141,3 +142,69 @@ async def test_an_instance_that_stopped_or_died_is_skipped_without_a_failed_call
         cluster.advance(by=1)
         await instances.until(lambda: len(instances.living) == 1)
         assert set(_picks(balancer, 10)) == {C.address}
+
+
+class ServerError(Exception):
+    def __init__(self, status_code: int) -> None:
+        self.status_code = status_code
+
+
+def _fail_calls(balancer: Balancer, count: int, statuses: dict[str, int]) -> int:
+    """Make calls that the given instances answer with an error, and return how many failed."""
+
+    def request(instance: Instance) -> None:
+        if instance.address in statuses:
+            raise ServerError(statuses[instance.address])
+
+    failures = 0
+    for _ in range(count):
+        try:
+            balancer.call(request, idempotent=True)
+        except ServerError:
+            failures += 1
+    return failures
+
+
+def test_the_pause_for_server_errors_doubles_up_to_a_minute_until_a_call_succeeds() -> None:
+    fixed = Fixed((A, B))
+    balancer = Balancer(fixed, now_s=lambda: fixed.time_s)
+    assert _fail_calls(balancer, 50, {A.address: 500}) == 5
+    for pause_s in (5, 10, 20, 40, 60, 60):
+        fixed.time_s += pause_s - 0.5
+        assert _fail_calls(balancer, 10, {A.address: 500}) == 0
+        fixed.time_s += 0.5
+        assert _fail_calls(balancer, 10, {A.address: 500}) == 1
+    fixed.time_s += 60
+    _fail_calls(balancer, 2, {})
+    assert _fail_calls(balancer, 50, {A.address: 500}) == 5
+    fixed.time_s += 5
+    assert balancer.paused == ()
+
+
+@pytest.mark.parametrize("between", [{}, {A.address: 404}])
+def test_occasional_server_errors_pause_nothing(between: dict[str, int]) -> None:
+    balancer = Balancer(Fixed((A, B)), now_s=lambda: 0.0)
+    for _ in range(5):
+        assert _fail_calls(balancer, 8, {A.address: 503}) == 4
+        _fail_calls(balancer, 2, between)
+    assert balancer.paused == ()
+
+
+@pytest.mark.parametrize("count", range(1, 7))
+def test_server_errors_pause_at_most_half_of_the_instances(count: int) -> None:
+    living = tuple(Instance(f"h:{number}") for number in range(1, count + 1))
+    balancer = Balancer(Fixed(living), now_s=lambda: 0.0)
+    _fail_calls(balancer, 100, {instance.address: 503 for instance in living})
+    assert len(balancer.paused) == count // 2
+
+
+def test_calls_that_fail_together_cause_one_pause() -> None:
+    fixed = Fixed((A, B))
+    balancer = Balancer(fixed, now_s=lambda: fixed.time_s)
+    with suppress(ServerError), ExitStack() as calls:
+        for _ in range(40):
+            calls.enter_context(balancer.calling())
+        raise ServerError(502)
+    assert len(balancer.paused) == 1
+    fixed.time_s = 5
+    assert balancer.paused == ()

@@ -62,7 +62,7 @@ def with_grpc_aio(address: str, path: str) -> None:
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         if self.path != "/break":
-            self.send_response(200 if self.path == "/good" else 404)
+            self.send_response({"/good": 200, "/overloaded": 503}.get(self.path, 404))
             self.send_header("content-length", "0")
             self.end_headers()
 
@@ -167,3 +167,37 @@ def test_an_awaited_call_goes_to_the_next_instance_too(dead: str) -> None:
         assert asyncio.run(balancer_of(dead, alive).call_async(request)) == 200
     with pytest.raises(Misuse, match="call_async"):
         _ = balancer_of(dead).call(request)
+
+
+def test_an_instance_that_keeps_answering_503_is_paused(ask: Ask, alive: list[str]) -> None:
+    if "grpc" in ask.__name__:
+        pytest.skip("gRPC has no HTTP statuses")
+    balancer = balancer_of(*alive)
+    for _ in range(9):
+        with contextlib.suppress(Exception), balancer.calling() as instance:
+            ask(instance.address, "overloaded" if instance.address == alive[0] else "good")
+    assert balancer.paused == (alive[0],)
+
+
+def test_a_returned_response_with_a_server_error_counts_too() -> None:
+    async def main(one: str, other: str) -> None:
+        def url(instance: Instance) -> str:
+            return (
+                f"http://{instance.address}/{'overloaded' if instance.address == one else 'good'}"
+            )
+
+        with requests.Session() as session, httpx.Client(trust_env=False, verify=False) as client:
+            session.trust_env = False
+            for library in (session, client):
+                balancer = balancer_of(one, other)
+                for _ in range(9):
+                    balancer.call(lambda instance, post=library.post: post(url(instance)))
+                assert balancer.paused == (one,)
+        async with aiohttp.ClientSession() as async_session:
+            balancer = balancer_of(one, other)
+            for _ in range(9):
+                await balancer.call_async(lambda instance: async_session.post(url(instance)))
+            assert balancer.paused == (one,)
+
+    with http_server() as one, http_server() as other:
+        asyncio.run(main(one, other))
