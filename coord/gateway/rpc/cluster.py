@@ -12,6 +12,9 @@ Where the member list shows a gateway that runs:
 If a running member has no gateway, the responding gateway substitutes its own member's URL. A URL
 starts with `https` if the gateway has a certificate. The URL is removed when the gateway exits, or
 ten seconds after its member stops responding.
+
+Without a leader, a list that is not linearizable comes from one member. It has the URLs that this
+gateway last heard from a leader, and no members that are only expected.
 """
 
 import asyncio
@@ -20,6 +23,9 @@ from collections.abc import Iterable, Mapping
 from hashlib import blake2b
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
+from coord.errors import Unavailable
 from coord.gateway.caller import Caller
 from coord.gateway.faults import Code, fault
 from coord.gateway.messages import Message, etcdserverpb
@@ -28,6 +34,7 @@ from coord.protocol.requests import MembersReply, MemberState
 _WILDCARDS = ("0.0.0.0", "::")
 
 _SILENCE_MS = 10_000  # then clients are no longer sent to a member's gateways
+_LEADER_S = 1.0  # how long a list that may be stale waits for the leader
 
 _Member = etcdserverpb.Member
 _Add = etcdserverpb.MemberAddResponse
@@ -50,10 +57,18 @@ class Cluster:
         """
         self._urls = urls
         self._own_url = own_url
+        self._last_states: dict[int, MemberState] = {}
 
     async def member_list(self, request: Message, caller: Caller) -> Message:
         """List all members, including expected ones."""
-        reply = await caller.client.members()
+        try:
+            async with asyncio.timeout(None if request.linearizable else _LEADER_S):
+                reply = await caller.client.members()
+            self._last_states = {member.node: member for member in reply.members}
+        except TimeoutError, Unavailable:
+            if request.linearizable:
+                raise
+            reply = await self._members_without_leader(caller)
         members = await self._members(reply, caller)
         return _List(header=caller.member.header_bare(), members=members)
 
@@ -88,6 +103,17 @@ class Cluster:
         reply = await caller.client.promote_member(name)
         members = await self._members(reply, caller)
         return _Promote(header=caller.member.header_bare(), members=members)
+
+    async def _members_without_leader(self, caller: Caller) -> MembersReply:
+        status = await caller.client.status()
+        states = []
+        for member in sorted(status.members, key=lambda member: member.name):
+            role = "voter" if member.voter else "learner"
+            state = MemberState(member.node, member.name, member.peer, member.client, role)
+            if (last := self._last_states.get(member.node)) is not None:
+                state = replace(state, silent_ms=last.silent_ms, etcd_urls=last.etcd_urls)
+            states.append(state)
+        return MembersReply(status.cluster, tuple(states))
 
     async def _name(self, number: int, caller: Caller) -> str:
         for member in (await caller.client.members()).members:

@@ -6,11 +6,13 @@ from typing import cast
 
 import pytest
 
+from coord.errors import Unavailable
 from coord.gateway.caller import Caller
 from coord.gateway.member import Member
 from coord.gateway.messages import etcdserverpb
 from coord.gateway.rpc.cluster import Cluster
-from coord.protocol.requests import MembersReply, MemberState
+from coord.protocol.requests import MembersReply, MemberState, MemberStatus
+from coord.testing.local import in_loop
 
 pytestmark = pytest.mark.quick
 
@@ -72,3 +74,38 @@ def test_clients_are_not_sent_to_a_member_that_has_fallen_silent() -> None:
     assert listed(cluster, *members) == [["http://a:1"], []]
     just_elected = state(2, "http://b:1", silent_ms=-1)
     assert listed(cluster, state(1, "http://a:1"), just_elected)[1] == ["http://b:1"]
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+@in_loop
+async def test_without_a_leader_only_a_linearizable_list_fails(
+    hangs: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coord.gateway.rpc.cluster._LEADER_S", 0.01)
+    replies = [MembersReply(7, (state(1), state(2, "http://b:1")))]
+
+    async def members() -> MembersReply:
+        if replies:
+            return replies.pop()
+        if hangs:
+            await asyncio.Event().wait()
+        raise Unavailable("no leader")
+
+    async def status() -> SimpleNamespace:
+        local = [MemberStatus(node, f"n{node}", "", "tcp://h:2", node != 3) for node in (3, 2, 1)]
+        return SimpleNamespace(cluster=7, members=local)
+
+    client = SimpleNamespace(members=members, status=status)
+    member = SimpleNamespace(node=1, header_bare=lambda: None)
+    caller = cast(Caller, SimpleNamespace(client=client, member=member))
+    cluster = Cluster({}, "http://a:1")
+    await cluster.member_list(rpc.MemberListRequest(), caller)
+    reply = await cluster.member_list(rpc.MemberListRequest(), caller)
+    assert [(each.name, list(each.clientURLs), each.isLearner) for each in reply.members] == [
+        ("n1", ["http://a:1"], False),
+        ("n2", ["http://b:1"], False),
+        ("n3", ["http://a:1"], True),
+    ]
+    hangs = False
+    with pytest.raises(Unavailable):
+        await cluster.member_list(rpc.MemberListRequest(linearizable=True), caller)
