@@ -61,6 +61,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
             "Show or stop the embedded store of this machine.",
         ),
         "gateway": ("nodes.gateway:gateway", "Serve the etcd v3 API."),
+        "proxy": ("nodes.proxy:proxy", "Give local clients one address for the cluster."),
         "demo": ("demo.command:demo", "Run a demonstration on its own cluster."),
     },
     "Maintain a cluster": {
@@ -96,7 +97,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
             "recipes.config:config",
             "Read, change and follow the settings of an application.",
         ),
-        "service": ("recipes.service:service", "Register and list the instances of a service."),
+        "service": ("recipes.service:service", "Register, list and drain service instances."),
         "progress": ("recipes.progress:progress", "Show the progress of tasks."),
     },
 }

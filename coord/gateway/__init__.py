@@ -7,6 +7,7 @@ serve, trust              the process, and the certificate authorities that it t
 grpc_server, http_server  the services over gRPC, and as JSON
 http_paths, pages         the paths of the JSON interface, and those for probes
 rpc/                      the services
+proxy/                    the local proxy for coord's own clients, a separate program
 proto/                    the definitions of etcd's messages
 wire/                     HTTP/2, HTTP/1 and WebSockets
 caller, callers           the authenticated caller, with one cluster client for each login

@@ -182,6 +182,8 @@ RUNS = (
         "others wait greatest ms #.* delete ms #.* heard ms #",
         {"OTHERS_PER_ROUND": 1},
     ),
+    Run("recipes.instances --instances 3 --seconds 0.2", '"balanced_call_us": #'),
+    Run("recipes.proxy_latency --requests 5", '"added_ms": #'),
     Run("recipes.herd --waiting 2", "release of a lock 2 # # # # ms put into a queue 2 # # # # ms"),
     Run(
         "recipes.holder_faults",

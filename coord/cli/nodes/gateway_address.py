@@ -7,7 +7,7 @@ from coord.transport.addresses import listening_host
 _WILDCARDS = ("0.0.0.0", "[::]")
 
 
-def host_and_port(address: str) -> str:
+def host_and_port(address: str, option: str = "--listen-etcd") -> str:
     """Return HOST:PORT; the address may begin with a scheme, as in etcd's options.
 
     Raises:
@@ -22,9 +22,7 @@ def host_and_port(address: str) -> str:
     )
     host, _, port = bare_address.rpartition(":")
     if not host or not port.isdecimal() or int(port) > 65535:
-        raise Misuse(
-            f"invalid --listen-etcd {address!r}; expected HOST:PORT, such as 127.0.0.1:2379"
-        )
+        raise Misuse(f"invalid {option} {address!r}; expected HOST:PORT, such as 127.0.0.1:2379")
     host = listening_host(host)
     return f"[::]:{port}" if host == "::" else f"{host}:{port}"
 
