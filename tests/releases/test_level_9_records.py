@@ -10,8 +10,10 @@ from coord.workers.console.bulk_actions import BulkAction
 from coord.workers.jobs.families.index import FamilyKeys
 from coord.workers.jobs.fields.failing import Failing
 from coord.workers.jobs.fields.headers import DECLARED_KEY, NO_KEY, STAGE_KEY, stage_key_in
+from coord.workers.jobs.job import decode_job, encode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.limits.rule import Limit
+from coord.workers.pipelines.run import Run
 from coord.workers.worker_registry import WorkerEntry
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "small-records-level-9.json"
@@ -46,6 +48,17 @@ def test_a_record_is_as_in_the_golden_file(name):
     record, stored = RECORDS[name], read_golden()[name]
     assert msgspec.json.decode(msgspec.json.encode(record)) == stored
     assert msgspec.convert(stored, type(record)) == record
+
+
+def test_the_records_of_failing_jobs_keep_all_their_fields():
+    job_line, _, run_line, *keys = (
+        (GOLDEN.parent / "lone-failures-level-9.jsonl").read_bytes().splitlines()
+    )
+    job = decode_job(job_line)
+    assert (job._failing.verdict, job._failing.wakeup) == ("aside", "used")
+    assert msgspec.json.decode(encode_job(job)) == msgspec.json.decode(job_line)
+    assert msgspec.json.encode(Run("night", {}, 1_000, _lacks_turn=True)) == run_line
+    assert b'"%s"' % Places().last_outages in keys
 
 
 def test_the_stored_header_of_a_stage_applies_only_to_its_function():

@@ -24,6 +24,5 @@ Admitting jobs:
   permits, handover  workers pass slots on without the steward
   revoker            parks admitted jobs again that cannot start
   orphans            removes finished jobs from the waiting lines of order keys
-  blocked_lines      retries a failing job early when a new job waits for it
   superseded_retries ends the retry delay of a job that a newer one supersedes
 """

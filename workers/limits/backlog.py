@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from coord.workers.jobs.calls.order import is_partition_limit, line_limit_in, width_of
-from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS, ORDER_LIMITS
+from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS
 from coord.workers.jobs.job import enqueued_revision
 from coord.workers.limits.lanes import STEPS_MAX, Lanes
 from coord.workers.limits.tickets import Ticket, number_of, queue_in
@@ -162,13 +162,6 @@ class Backlog:
     def has_correction(self, limit: str) -> bool:
         """Tell whether a limit is the order key of a partition with more than one job in line."""
         return len(self._lines.get(limit, ())) > 1 and is_partition_limit(limit)
-
-    def find_last_arrival(self, limit: str) -> int:
-        """Return the revision that enqueued the newest job waiting in an order key's line, or 0."""
-        is_order_key = limit.startswith(ORDER_LIMITS) and width_of(limit) == 1
-        line = self._lines.get(limit, []) if is_order_key else []
-        number = next(filter(self._behind.__contains__, reversed(line)), None)
-        return enqueued_revision(self._behind[number][0]) if number else 0
 
     def is_first(self, ticket: Ticket, limits: Iterable[str]) -> bool:
         """Tell whether it is a job's turn in the line of its order key or debounce key, if any."""

@@ -57,7 +57,6 @@ from coord.workers.jobs.lifecycle.transitions import (
     queue_limit,
 )
 from coord.workers.jobs.operations.debounce import is_debounced, release_key
-from coord.workers.limits.blocked_lines import retry_first_jobs
 from coord.workers.limits.default_costs import DefaultCosts
 from coord.workers.limits.fair_turns import FairTurns
 from coord.workers.limits.lanes import LaneKey
@@ -271,8 +270,6 @@ class _Admission:
         idle_limits = [name for name in names if not any(usage.admitted([name]))]
         blocked_limits.update(dict.fromkeys(await remove_orphans(self._tenure, idle_limits)))
         await wake_superseded(self._tenure, list(filter(backlog.has_correction, idle_limits)))
-        last_arrivals = {name: backlog.find_last_arrival(name) for name in idle_limits}
-        await retry_first_jobs(self._tenure, last_arrivals)
 
     async def _follow(self) -> None:
         """Apply every change under limit/ to the mirror, and schedule the resulting work."""

@@ -15,7 +15,6 @@ from coord.errors import Misuse
 from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, RangeReply, TxnOp
-from coord.workers.gates.conditions import Drained
 from coord.workers.gates.windows import Opening, own_opening_key
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
@@ -68,7 +67,6 @@ from coord.workers.pipelines.stops import failed_stages, failure_cause
 from coord.workers.pipelines.turns import plan_turn
 from coord.workers.pipelines.unchanged_runs import is_baseline_valid
 from coord.workers.steward.chore import Tenure
-from coord.workers.steward.failing_jobs import retry_queue_early
 
 # The most jobs that one step cancels or retries, because other pipelines wait meanwhile.
 JOBS_A_STEP = 1024
@@ -124,7 +122,6 @@ class Stepper:
         self._places = PipelinePlaces(job_space.places)
         self._cancel_requested: dict[str, set[str]] = {}
         self._limited_queues: set[str] = set()
-        self._awaited_queues: dict[str, set[str]] = {}
         self._notes = JobNotes(job_space)
         self._decoded_runs: dict[str, tuple[bytes, Run]] = {}
         """Each pipeline's last run with its encoded form, to avoid decoding it again."""
@@ -207,7 +204,6 @@ class Stepper:
         new_run = turn.apply(new_run)
         starts = evolve(starts, guards=(*starts.guards, *turn.guards))
         snapshot = evolve(snapshot, starts=starts, turn_ops=turn.ops)
-        await self._retry_awaited_jobs(snapshot)
         done_waiting = _find_stages_done_waiting(snapshot, new_run)
         if len(done_waiting) > GATES_A_STEP:
             # Plan again with only the first gates. The next step handles the others.
@@ -237,22 +233,6 @@ class Stepper:
             await self._give_up_turn(snapshot, new_run)
         elif starts.held:  # the progress of another run does not wake this one
             self._schedule_check(snapshot.id, now_unix_ms + ASK_AGAIN_MS)
-
-    async def _retry_awaited_jobs(self, snapshot: _Snapshot) -> None:
-        """Retry some failing jobs of a queue early when a stage begins to wait for it to drain."""
-        queues = {
-            leaf.queue
-            for observation in snapshot.observed.values()
-            for leaf, state in observation.states.items()
-            if isinstance(leaf, Drained) and not state.holds
-        }
-        if queues:
-            run = snapshot.run
-            times = (run.started_unix_ms, *(stage.since_unix_ms for stage in run.stages.values()))
-            known_queues = self._awaited_queues.setdefault(snapshot.id, set())
-            for queue in sorted(queues - known_queues):
-                await retry_queue_early(self._tenure, queue, max(times))
-                known_queues.add(queue)
 
     async def _give_up_turn(self, snapshot: _Snapshot, run: Run) -> None:
         """Let a schedule start other runs once a replaced run has stopped between two stages."""
@@ -611,7 +591,6 @@ class Stepper:
         """Drop all cached data of a pipeline that has ended. The store is not changed."""
         self._view.forget(pipeline)
         self._decoded_runs.pop(pipeline, None)
-        self._awaited_queues.pop(pipeline, None)
         self._notes.forget(pipeline)
         self._cancel_requested.pop(pipeline, None)
 

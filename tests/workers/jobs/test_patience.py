@@ -58,7 +58,7 @@ def test_patience_ends_after_six_hours_and_the_job_knows_its_last_attempt():
         status = handle.status()
     assert status.state is State.DEAD
     assert status.ending.ended_unix_ms - start_unix_ms == 6 * HOUR_MS
-    assert 18 <= len(service.attempts) <= 20
+    assert len(service.attempts) == 46
     assert [number for number, last in service.attempts if number >= last] == [status.attempt]
 
 
@@ -112,7 +112,7 @@ def test_a_job_that_was_stored_without_patience_keeps_five_attempts():
 
 def test_a_patient_backoff_excludes_other_limits():
     with pytest.raises(Misuse, match="patient backoff cannot be combined"):
-        Service(backoff=Backoff(patient=True), max_attempts=3)
+        Service(backoff=Backoff(base=2, patient=True), max_attempts=3)
 
 
 def test_a_waiting_retry_can_run_now_and_its_timeout_explains_it():
@@ -186,7 +186,7 @@ def test_a_newer_debounced_call_supersedes_a_retry():
     assert written == [2]
 
 
-@pytest.mark.parametrize(("outage_minutes", "sent_minutes"), [(40, [54, 60]), (57, [60])])
+@pytest.mark.parametrize(("outage_minutes", "sent_minutes"), [(50, [54, 60]), (57, [60])])
 def test_the_last_retry_of_a_run_comes_well_before_the_next_run(outage_minutes, sent_minutes):
     app = App()
     sent = []

@@ -43,7 +43,8 @@ _INT = {int}
 _NO_HEADERS: object = {}
 ATTEMPTS_DEFAULT = 5
 PLAIN_BACKOFF = Backoff()  # for a job that states its attempts or its retry period
-DEFAULT_BACKOFF = Backoff(max_ms=3_600_000, patient=True)
+DEFAULT_BACKOFF = Backoff(patient=True)
+FORMER_DEFAULT_BACKOFF = Backoff(max_ms=3_600_000, patient=True)  # stored schedules may have it
 
 
 def check_whole(name: str, number: object, least: int, most: int) -> None:

@@ -21,6 +21,7 @@ from coord.workers.jobs.calls.checks import (
     ATTEMPTS_DEFAULT,
     ATTEMPTS_MAX,
     DEFAULT_BACKOFF,
+    FORMER_DEFAULT_BACKOFF,
     JOB_LIMITS_MAX,
     PLAIN_BACKOFF,
     TAGS_MAX,
@@ -219,8 +220,7 @@ class JobOptions:
         default=DEFAULT_BACKOFF,
         metadata=_option_metadata(
             "How long to wait between attempts.",
-            "1 s, doubled each time, at most 1 h (10 min with max_attempts or retry_for), 20 % "
-            "jitter",
+            "1 s, doubled each time, at most 10 min, 20 % jitter",
             check=check_backoff,
             from_dict=Backoff,
         ),
@@ -349,7 +349,7 @@ class JobOptions:
         if self.at is not None and self.delay_ms:
             raise Misuse("delay and at are mutually exclusive")
         if self.backoff.patient and (self.retry_for_ms or self.attempts_max != ATTEMPTS_DEFAULT):
-            if self.backoff != DEFAULT_BACKOFF:
+            if self.backoff not in (DEFAULT_BACKOFF, FORMER_DEFAULT_BACKOFF):
                 detail = "a patient backoff cannot be combined with max_attempts or retry_for"
                 raise Misuse(detail)
             object.__setattr__(self, "backoff", PLAIN_BACKOFF)

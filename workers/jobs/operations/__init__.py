@@ -12,7 +12,6 @@ receipts                   idempotency keys, which make a request safe to repeat
 ids                        finds the job for the id of a row in an outbox
 rehearsal                  finds out whether a change would be refused, without making it
 filling                    marks that only some jobs of a batch are enqueued yet
-early_retries              shortens the wait of a failing job that other work waits for
 wakeup, signals            resume a waiting job
 moves                      gives a job another queue or priority
 cancellation, purge        end one job; remove many

@@ -10,7 +10,6 @@ from coord.errors import Misuse
 from coord.workers.codecs.params import decode_run_params
 from coord.workers.codecs.type_notes import unseal_note_headers
 from coord.workers.functions.catalog import Catalog
-from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF
 from coord.workers.jobs.fields.encoded import SEAL, is_encoded, marks_of, split_encoded
 from coord.workers.jobs.fields.type_notes import NOTE_HEADER, notes_in_headers
 from coord.workers.jobs.lifecycle import retry_time
@@ -159,7 +158,8 @@ class ScheduleKind(Kind[Schedule]):
             yield ("overlap", "catch_up", "catch_up_ms")
         if stored.keys() & WHEN != declared.keys() & WHEN:
             yield WHEN
-        is_patient = DEFAULT_BACKOFF in (stored.get("backoff"), declared.get("backoff"))
+        backoffs = filter(None, (stored.get("backoff"), declared.get("backoff")))
+        is_patient = any(backoff.patient for backoff in backoffs)
         if _RETRY_FOR in stored or _RETRY_FOR in declared or is_patient:
             yield (_RETRY_FOR, "attempts_max", "backoff")
         if stored.get("job") != declared.get("job"):

@@ -1,7 +1,6 @@
 """Stores the outcomes of jobs.
 
 outcomes         turns what the children report into a `Decision`: finish, retry, snooze or return
-failure_facts    reads what is needed to judge a job that keeps failing
 superseded_retries  ends a failed debounced job for which a newer call runs
 data_versions    adds a job's data version to its `Decision`
 decision_writer  tracks each `Decision` until it is stored

@@ -41,7 +41,7 @@ lazy from coord.workers.steward.spawns import SpawnChore
 
 def permanent_chores(timer: Timer) -> Sequence[Chore]:
     """Return the chores that every steward runs."""
-    return DueChore(timer), FailingJobsChore(timer)
+    return DueChore(timer), FailingJobsChore()
 
 
 def on_demand_chores(places: Places, timer: Timer) -> Sequence[OnDemandChore]:

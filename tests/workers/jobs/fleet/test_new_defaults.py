@@ -7,7 +7,7 @@ import pytest
 
 from coord.workers import App, Kit, Overlap, PipelineBuilder, RunInfo
 from coord.workers.flows.records import Kind, Record, Status
-from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF
+from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF, FORMER_DEFAULT_BACKOFF, PLAIN_BACKOFF
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
 from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.jobs.job import Job
@@ -17,7 +17,7 @@ from coord.workers.timetable.intervals import Cause, Interval
 
 pytestmark = pytest.mark.quick
 GOLDEN = Path(__file__).parents[3] / "golden" / "defaults-level-8.jsonl"
-PATIENT = Job("send", backoff=DEFAULT_BACKOFF)
+PATIENT = Job("send", backoff=FORMER_DEFAULT_BACKOFF)
 RECORDS = (
     msgspec.structs.replace(PATIENT, _patience_end_unix_ms=7_200_000),
     Schedule("hourly", PATIENT, Cron("0 * * * *"), overlap=Overlap.MERGE),
@@ -52,3 +52,9 @@ def test_definitions_get_the_defaults_while_a_worker_of_the_previous_release_run
         assert sum(b'"patient"' in value or b'"merge"' in value for value in stored) >= 3
         schedule = kit.schedules.get("job").schedule
         assert (schedule.overlap, schedule.job.backoff) == (Overlap.MERGE, DEFAULT_BACKOFF)
+
+
+def test_the_former_default_backoff_gives_way_to_retry_options():
+    app = App()
+    send = app.job(name="send", backoff=FORMER_DEFAULT_BACKOFF)(lambda: None)
+    assert send.options(retry_for="1h").call().options.backoff == PLAIN_BACKOFF
