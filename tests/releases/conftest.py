@@ -1,4 +1,4 @@
-"""The code of the previous release."""
+"""The code of earlier releases."""
 
 import pytest
 
@@ -11,3 +11,10 @@ def previous_release(tmp_path_factory):
     """Return a folder with its packages."""
     code = extract_previous(tmp_path_factory.mktemp("previous-release"))
     return code or pytest.skip(f"the history of this checkout lacks {PREVIOUS_COMMIT}")
+
+
+@pytest.fixture(scope="session")
+def release_0_12(tmp_path_factory):
+    """Return a folder with its packages, for tests of what no later release can do or store."""
+    code = extract_previous(tmp_path_factory.mktemp("release-0.12"), "388a96ce")
+    return code or pytest.skip("the history of this checkout lacks 0.12.0")

@@ -22,9 +22,9 @@ runpy.run_module("coord.cli", run_name="__main__", alter_sys=True)
 """
 
 
-def extract_previous(folder: Path) -> Path | None:
-    """Put the code of the previous release into a folder; None if the history lacks it."""
-    command = ["git", "archive", PREVIOUS_COMMIT, "coord", "recipes", "transport", "workers"]
+def extract_previous(folder: Path, commit: str = PREVIOUS_COMMIT) -> Path | None:
+    """Put the code of an earlier release into a folder; None if the history lacks it."""
+    command = ["git", "archive", commit, "coord", "recipes", "transport", "workers"]
     packed = subprocess.run(command, cwd=ROOT, capture_output=True)
     if packed.returncode:
         return None
@@ -67,7 +67,7 @@ class ShopSite:
             stop(process)
 
     def worker(self, code: Path, name: str, *options: str):
-        queues = "default,batch,mail,load,shelves,sales,pushes"
+        queues = "default,batch,mail,load,shelves,sales,pushes,greetings"
         words = ("worker", "start", "-A", "shop", "-Q", queues, "-c", "1")
         return self.running(code, *words, "-n", name, "--ttl", "60", *options, user="worker")
 

@@ -75,10 +75,10 @@ def test_a_new_member_loads_a_snapshot_of_the_other_release(
         fleet.end()
 
 
-def test_a_member_below_the_oldest_level_is_refused_until_it_is_raised(tmp_path, previous_release):
+def test_a_member_below_the_oldest_level_is_refused_until_it_is_raised(tmp_path, release_0_12):
     fleet = NodeFleet(tmp_path, ())
     try:
-        fleet.run_code("n3", previous_release)
+        fleet.run_code("n3", release_0_12)
         fleet.found(*NAMES)
         fleet.await_voters(*NAMES)
         fleet.stop("n3")

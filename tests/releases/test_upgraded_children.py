@@ -18,7 +18,7 @@ print(json.dumps([
     for union in (msgspec.inspect.type_info(side.type).types for side in (from_child, to_child))
 ]))
 """
-SENT_ONLY_ON_REQUEST = {"RunRead"}
+SENT_ONLY_ON_REQUEST = set()
 
 
 def list_messages(code):

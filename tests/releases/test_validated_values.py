@@ -161,22 +161,22 @@ def new_forms_site(tmp_path):
         fleet.end()
 
 
-def test_the_previous_release_replays_the_values_of_level_8(previous_release, new_forms_site):
+def test_the_previous_release_replays_the_values_of_this_one(previous_release, new_forms_site):
     site = new_forms_site
     with site.worker(ROOT, "new", "--format-level", str(OLDEST_LEVEL)):
         job = site.shop(ROOT, "start derived")
         site.shop(ROOT, f"0 derived {job}")
     with site.worker(previous_release, "old"):
         site.shop(ROOT, f"1 derived {job}")
-    seen = ["1c", "UTC+01:00", 1, "1c", "1c"]
+    seen = ["1c", "Europe/Berlin", 1, "1c", "1c"]
     assert site.effects() == sorted([f"derived {seen[:-1]}", f"derived {seen}"])
 
 
-def test_replays_keep_the_private_attributes_that_were_stored(previous_release, new_forms_site):
+def test_replays_keep_the_private_attributes_that_were_stored(release_0_12, new_forms_site):
     site = new_forms_site
-    job = site.shop(previous_release, "start assigned")
+    job = site.shop(release_0_12, "start assigned")
     with site.worker(ROOT, "first"):
-        site.shop(previous_release, f"0 signalled {job}")
+        site.shop(release_0_12, f"0 signalled {job}")
     with site.worker(ROOT, "second"):
         site.shop(ROOT, f"1 derived {job}")
     seen = ["assigned", "Europe/Berlin", 1, "signalled", "1c"]

@@ -1,4 +1,4 @@
-"""An application of 0.12.0 that leaves every kind of work waiting, for a later version to finish.
+"""An application of 0.13.0 that leaves every kind of work waiting, for a later version to finish.
 
     python shop.py begin     # needs a worker; writes what it has left to waiting.json
     python shop.py fill      # adds 3,000 numbered keys of 1 kB under k/
@@ -14,8 +14,9 @@ import json
 import sys
 from contextlib import ExitStack
 from dataclasses import dataclass
-from datetime import date, timedelta
+from datetime import date, datetime, timedelta
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 import coord
 from coord.testing.local_cluster import wait_for
@@ -837,6 +838,66 @@ def finish_since_0_12(waiting: dict[str, str]) -> dict[str, object]:
     return results
 
 
+@app.job(result_ttl=DECADE)
+def greet_all(ctx: Context) -> None:
+    ctx.spawn(note.options(queue="greetings").call(f"greet {name}") for name in ("ann", "bob"))
+
+
+@app.job(result_ttl=DECADE)
+def next_morning(evening: datetime) -> str:
+    return effect(f"morning {evening + timedelta(hours=11)} {evening.tzinfo}")
+
+
+@app.job(unique=Unique(), result_ttl=DECADE)
+def reconcile(flow: Flow, account: str) -> str:
+    flow.set_state("waits", True)
+    return flow.step(effect, f"reconcile {account} {flow.wait('go', str)}")
+
+
+BEFORE_SUMMER_TIME = datetime(2031, 3, 29, 22, tzinfo=ZoneInfo("Europe/Berlin"))
+
+
+def begin_since_0_13() -> dict[str, str]:
+    """Leave waiting what 0.12.0 could not; return the ids of jobs."""
+    app.jobs.pause("greetings")
+    app.limits.set("queue.greetings", Limit(fair=True))
+    app.schedule("reconcile", "0 2 1 1 *", reconcile.call("cash"), paused=True)
+    tagged = next_morning.options(delay=DECADE, tags=["shop:north"])
+    jobs = {
+        "stopped family": greet_all.enqueue(),
+        "tagged": tagged.enqueue(BEFORE_SUMMER_TIME),
+        "kept key": app.handle(app.schedules.run("reconcile", due=NEW_YEAR)),
+    }
+    jobs["stopped family"].result(timeout=WAIT_S)
+    jobs["stopped family"].cancel()
+    jobs["kept key"].wait_for_state("waits", timeout=WAIT_S)
+
+    def all_wait() -> bool:
+        states = (State.PARKED, State.READY)
+        is_stopped = not [*app.jobs.every("greetings", state) for state in states]
+        return is_stopped and jobs["kept key"].status().state is State.LATER
+
+    wait_for(all_wait, WAIT_S, lambda: "the work of 0.13.0 does not come to wait")
+    return {name: str(job.id) for name, job in jobs.items()}
+
+
+def finish_since_0_13(waiting: dict[str, str]) -> dict[str, object]:
+    jobs = {name: app.handle(job_id) for name, job_id in waiting.items()}
+    assert [status.id for status in app.jobs.every(tag="shop:north")] == [jobs["tagged"].id]
+    duplicate = reconcile.options(unique=Unique(policy="keep")).enqueue("cash")
+    assert duplicate.id == jobs["kept key"].id
+    app.jobs.wake(jobs["tagged"].id)
+    jobs["kept key"].signal("go", "A7")
+    jobs["stopped family"].continue_descendants()
+    app.jobs.resume("greetings")
+
+    def has_greeted() -> bool:
+        return Path("effects").read_text().count("greet ") == 2
+
+    wait_for(has_greeted, WAIT_S, lambda: "the stopped jobs do not continue")
+    return {name: job.result(timeout=WAIT_S) for name, job in jobs.items()}
+
+
 def begin() -> None:
     app.limits.set("printer", Limit(concurrency=1))
     app.gates.set(Gate("three", QueueSize("batch", 3), queue="batch", rearm="empty"))
@@ -875,6 +936,7 @@ def begin() -> None:
     more["0.10"] = begin_since_0_10()
     more["0.11"] = begin_since_0_11()
     more["0.12"] = begin_since_0_12()
+    more["0.13"] = begin_since_0_13()
     Path("waiting.json").write_text(json.dumps(waiting | more, indent=1))
 
 
@@ -895,6 +957,7 @@ def finish() -> dict[str, object]:
     since_0_10 = waiting.pop("0.10")
     since_0_11 = waiting.pop("0.11")
     since_0_12 = waiting.pop("0.12")
+    since_0_13 = waiting.pop("0.13")
     handles = {name: app.handle(job_id) for name, job_id in waiting.items()}
     kept = note.options(unique=Unique(policy="keep")).enqueue("older")
     assert kept.id == handles["delayed"].id
@@ -918,7 +981,8 @@ def finish() -> dict[str, object]:
     results |= finish_since_0_5(since_0_5) | finish_since_0_6(since_0_6)
     results |= finish_since_0_7(since_0_7) | finish_since_0_8(since_0_8)
     results |= finish_since_0_9(since_0_9) | finish_since_0_10(since_0_10)
-    return results | finish_since_0_11(since_0_11) | finish_since_0_12(since_0_12)
+    results |= finish_since_0_11(since_0_11) | finish_since_0_12(since_0_12)
+    return results | finish_since_0_13(since_0_13)
 
 
 def work_as_users() -> None:
