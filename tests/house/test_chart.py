@@ -413,7 +413,7 @@ def test_each_group_that_scales_to_zero_has_a_standby_pod_without_its_gpu():
         "envFrom": [{"secretRef": {"name": "database"}}],
         "resources": {"limits": {"nvidia.com/gpu": 1}},
         "nodeSelector": {"nvidia.com/gpu.present": "true"},
-        "extraArgs": ["--no-steward", "--max-idle", 5, "--format-level", 8, "--name=a"],
+        "extraArgs": ["--no-steward", "--max-idle", 5, "--format-level", 9, "--name=a"],
     }
     workers = {
         "gpu": gpu,
@@ -431,7 +431,7 @@ def test_each_group_that_scales_to_zero_has_a_standby_pod_without_its_gpu():
     (standby,) = containers([by_name["standby-gpu"]])
     assert (standby["image"], standby["envFrom"]) == ("coord:shop", gpu["envFrom"])
     assert standby["args"][:2] == ["--app=shop:app", "--only-steward"]
-    assert standby["args"][-3:] == ["--log-format=json", "--format-level", "8"]
+    assert standby["args"][-3:] == ["--log-format=json", "--format-level", "9"]
 
 
 @needs_helm

@@ -179,7 +179,7 @@ def _validate_excluded_queues(
             raise ValueError(f"{queue!r} is excluded, but matches no queue pattern, such as '*'")
 
 
-def _validate_format_level(_settings: object, _field: object, level: int) -> None:
+def _validate_format_level(instance: object, attribute: object, level: int) -> None:
     if not OLDEST_LEVEL <= level <= NEWEST_LEVEL:
         raise ValueError(
             f"this version cannot write format level {level}: remove --format-level and"

@@ -99,9 +99,7 @@ def test_a_job_can_check_whether_it_is_cancelled() -> None:
     assert found.cancelled
 
 
-@pytest.mark.parametrize("is_accepted", [False, True])
-def test_reads_of_a_late_run_go_only_to_a_worker_that_accepts_them(is_accepted):
+def test_the_worker_is_told_that_a_late_run_was_read():
     sent = []
-    run = RunJob(3, RUN.id, 1, b"", accepts_run_reads=is_accepted)
-    JobContext(run, Job("f"), sent.append).note_run_read("day")
-    assert sent == ([RunRead(3, "day")] if is_accepted else [])
+    JobContext(RunJob(3, RUN.id, 1, b""), Job("f"), sent.append).note_run_read("day")
+    assert sent == [RunRead(3, "day")]

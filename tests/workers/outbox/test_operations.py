@@ -27,7 +27,7 @@ from coord.workers import (
 )
 from coord.workers.app import operations
 from coord.workers.doctor.relays import RelayReport
-from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.outbox import applying
 from coord.workers.outbox import relay as relay_module
 from coord.workers.outbox.rows import decode_any_row, encode_operation, encode_row
 
@@ -167,7 +167,7 @@ def test_an_invalid_call_is_refused_while_the_cluster_is_down(shop, monkeypatch)
     async def down(*_):
         raise Unavailable("down")
 
-    monkeypatch.setattr(FormatLevel, "is_reached", down)
+    monkeypatch.setattr(applying, "rehearse", down)
     for line in "every day", "0 0 30 2 *":
         with pytest.raises(Misuse):
             shop.outbox.schedule(shop.db, "sync", line, shop.report)

@@ -14,7 +14,6 @@ from coord import Misuse, Refused, Unavailable
 from coord.django import commits, get_app, other_apps
 from coord.django.models import OutboxRow
 from coord.workers import App, Flow, Gate, Kit, Outbox, PipelineBuilder, Relay, Signal, Unique
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.pipelines.store import PipelineStore
 
 
@@ -109,17 +108,6 @@ class OnCommit(Outboxed):
 
 class Strict(Outboxed):
     options = frozendict(enqueue="outbox", strict=True)
-
-
-class AlongsideOlderWorkers(Outboxed):
-    def setUp(self):
-        super().setUp()
-        is_reached = FormatLevel.is_reached
-
-        async def is_at_most_8(levels, level):
-            return level < 9 and await is_reached(levels, level)
-
-        self.enterContext(mock.patch.object(FormatLevel, "is_reached", is_at_most_8))
 
 
 class ScheduleInForm(TestCase):

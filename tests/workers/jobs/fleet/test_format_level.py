@@ -22,6 +22,7 @@ from coord.workers.jobs.fleet.format_level import (
 )
 from coord.workers.jobs.keys import Places
 from coord.workers.testing.hand_timer import HandTimer
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 
 PLACES = Places()
 
@@ -101,3 +102,9 @@ async def test_one_new_record_is_found_among_many_alike(newer):
 def test_a_worker_announces_the_level_that_the_previous_release_counts():
     keys = [each.key for each in announcing(PLACES, "w", 0)]
     assert keys == [b"coord/feature/level-%d/w" % level for level in (OLDEST_LEVEL, NEWEST_LEVEL)]
+
+
+@pytest.mark.parametrize("level", [OLDEST_LEVEL - 1, NEWEST_LEVEL + 1])
+def test_a_worker_refuses_a_level_that_it_cannot_write(level):
+    with pytest.raises(ValueError, match=f"level {level}: remove --format-level .* or use"):
+        WorkerSettings("w", PoolSettings("shop:app"), format_level=level)

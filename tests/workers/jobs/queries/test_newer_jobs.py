@@ -272,7 +272,7 @@ def test_an_outbox_row_hides_a_job_with_a_new_option_from_an_older_relay(monkeyp
     treat_as_new(monkeypatch, "latest_wins", False)
     job = JobTemplate("upload", partition="2026-03-01/north", latest_wins=True).job("", 0)
     row = encode_row(NewJob("default", job), b"shop/")
-    assert row == GOLDEN.with_name("outbox-row-level-9.json").read_text().strip()
+    assert row == GOLDEN.with_name("outbox-row-level-10.json").read_text().strip()
     assert decode_row(row).job == job
-    for level in (6, 7, 8):
+    for level in (6, 7, 8, 9):
         assert decode_row(GOLDEN.with_name(f"outbox-row-level-{level}.json").read_text()).job == job
