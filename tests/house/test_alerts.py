@@ -211,7 +211,6 @@ def test_the_autoscaler_counts_jobs_that_can_run_and_tells_none_from_unknown(tmp
     demand = {"series": f"coord_queue_demand{{{labels}}}", "values": "2x20"}
     tests = [
         query_test("behind a gate", [*idle, ready, demand], query, {"{}": 2}),
-        query_test("older steward", [*idle, ready], query, {"{}": 50}),
         query_test("idle", idle, query, {"{}": 0}),
         query_test("not scraped", [], query, {}),
     ]

@@ -9,6 +9,7 @@ enqueue jobs, and the command prints a warning. Give that user another role, for
 `coord user grant-role app enqueuer`.
 """
 
+import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -44,12 +45,8 @@ Connect = Callable[..., coord.Client]
 @click.command(name="set-up")
 @click.argument("folder", type=_FOLDER)
 @click.option("--space", default="coord/", show_default=True, help="Job space of the roles.")
-# For the chart of 0.9.0, whose FOLDER has only the users that older images accept.
-@click.option("--users-folder", type=_FOLDER, envvar="COORD_USERS_FOLDER", hidden=True)
 @cluster_options
-def set_up(
-    folder: Path, space: str, users_folder: Path | None, endpoints: str | None, timeout_ms: int
-) -> None:
+def set_up(folder: Path, space: str, endpoints: str | None, timeout_ms: int) -> None:
     """Create users from files and require login.
 
     Creates one user for each file in FOLDER. The file contains the user's password.
@@ -65,7 +62,9 @@ def set_up(
     Example:
         coord auth set-up /run/secrets
     """
-    passwords = _read_passwords(users_folder or folder)
+    if os.environ.get("COORD_USERS_FOLDER"):  # ignoring it would omit users without an error
+        raise click.UsageError("COORD_USERS_FOLDER was removed; unset it, and pass it as FOLDER")
+    passwords = _read_passwords(folder)
     given: dict[str, Any] = {**access(), "user": "", "password": None}
     connect: Connect = partial(coord.connect, endpoints, timeout=timeout_ms / 1000, **given)
     with _connect_root(connect, passwords[ROOT]) as root:

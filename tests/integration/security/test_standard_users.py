@@ -134,3 +134,10 @@ def test_the_doctor_reports_unstored_declarations_until_the_upgrade(root, tmp_pa
         until(lambda: not is_reported())
     finally:
         stop(standby)
+
+
+def test_a_second_folder_of_users_is_refused(tmp_path):
+    words = ["auth", "set-up", str(tmp_path)]
+    result = CliRunner().invoke(main, words, env={"COORD_USERS_FOLDER": str(tmp_path)})
+    assert result.exit_code == 2
+    assert "COORD_USERS_FOLDER was removed" in result.output

@@ -69,8 +69,7 @@ spec:
         serverAddress: {{ $.Values.monitoring.prometheusUrl | quote }}
         {{- $release := printf "namespace=%q,release=%q" $.Release.Namespace $.Release.Name }}
         {{- $served := printf "%s,queue=~%q" $release (join "|" $queues | replace "." "[.]" | replace "*" ".*") }}
-        # A steward of 0.3.0 exports only coord_jobs.
-        query: {{ printf "sum(max by (queue) (coord_queue_demand{%s})) or sum(max by (queue, state) (coord_jobs{%s,state=~\"ready|held\"})) or 0 * max(coord_workers{%s})" $served $served $release | quote }}
+        query: {{ printf "sum(max by (queue) (coord_queue_demand{%s})) or 0 * max(coord_workers{%s})" $served $release | quote }}
         # No answer means that the steward is not scraped, not that there are no jobs.
         ignoreNullValues: "false"
         threshold: {{ quote $worker.slots }}
