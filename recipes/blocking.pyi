@@ -34,7 +34,7 @@ from coord.recipes.parts.hold import Hold as AsyncHold
 from coord.recipes.parts.timer import Timer
 from coord.recipes.progress import Progress
 from coord.recipes.queue import Claimed, Counts, QueueSettings
-from coord.recipes.registry import Instance
+from coord.recipes.services.records import Drain, Instance, InstanceStatus
 from coord.recipes.stm import Isolation
 
 class AtomicValue:
@@ -376,7 +376,7 @@ class Instances(View):
     """The live instances of one service, kept up to date. Created by `Registry.follow`."""
     @property
     def living(self) -> tuple[Instance, ...]:
-        """The live instances at `revision`, sorted by address."""
+        """The instances that get calls at `revision`, sorted by address."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
     def change(self) -> tuple[Instance, ...]:
@@ -641,13 +641,36 @@ class RWLock:
 class Registry:
     """The services under one prefix. The keys are PREFIX + SERVICE/ADDRESS, the values JSON."""
     def __init__(self, client: Client | BlockingProxy, /, prefix: Text = ...) -> None: ...
-    def register(self, service: str, instance: Instance, *, ttl: Duration | None = ...) -> Presence:
+    def register(
+        self,
+        service: str,
+        instance: Instance,
+        *,
+        ttl: Duration | None = ...,
+        check: Callable[[], object] | None = ...,
+        check_interval: Duration | None = ...,
+    ) -> Presence:
         """Create a registration for `async with`, which lasts while the instance serves."""
     def lookup(self, service: str) -> tuple[Instance, ...]:
-        """Return the live instances, sorted by address."""
+        """Return the instances that get calls, sorted by address; see `Instances.living`."""
     def services(self) -> dict[str, tuple[Instance, ...]]:
-        """Return the instances of every service that has any, by name."""
-    def follow(self, service: str) -> Instances:
+        """Return the result of `lookup` for every service that has a usable instance, by name."""
+    def statuses(self, service: str | None = ...) -> tuple[InstanceStatus, ...]:
+        """Return all registered instances, including unhealthy and drained ones."""
+    def drain(
+        self,
+        service: str,
+        address: str,
+        *,
+        duration: Duration | None = ...,
+        permanent: bool = ...,
+        reason: str = ...,
+        force: bool = ...,
+    ) -> Drain:
+        """Stop new calls to an instance. The drain continues if the instance restarts."""
+    def undrain(self, service: str, address: str) -> bool:
+        """Let a drained instance get calls again, and return whether it was drained."""
+    def follow(self, service: str, *, cache: str | PathLike[str] | None = ...) -> Instances:
         """Create a live list of a service's instances, for `async with`."""
 
 class Reporter:

@@ -3,38 +3,41 @@
 docs/recipes/config.md has the guarantees and caveats. After compaction, handlers are called only
 for the newest value.
 
-Cost: one read at the start and one watch. Reading a setting needs no request. Writing a setting
-takes one read and one transaction, which also records the edit.
+Cost: one read at the start, one watch, and a declaration (`parts/declarations.py`). Reading a
+setting needs no request. Writing one takes a read and a transaction, which also records the edit.
 """
 
 import asyncio
 import logging
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cached_property
 from os import PathLike
-from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, cast
 
+import msgspec
 from attrs import frozen
 
 from coord.client import ops
 from coord.client.concurrency.callbacks import check_callback
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode, Refused, Unavailable, error_from
-from coord.process import forks as process
 from coord.protocol.model import Event, EventKind, KeyValue
+from coord.recipes.parts.declarations import Declaration, RecipeKind
 from coord.recipes.parts.handlers import Handler, Handlers
 from coord.recipes.parts.interfaces import KeyStore, SessionStore, UntilCompacted, only
-from coord.recipes.parts.setting_cache import SettingCache
+from coord.recipes.parts.paging import ask
+from coord.recipes.parts.setting_declarations import DeclaredConfig, DeclaredSetting
 from coord.recipes.parts.setting_history import SettingHistory
 from coord.recipes.parts.setting_rejections import report_rejections
 from coord.recipes.parts.setting_values import parse as parse
 from coord.recipes.parts.setting_values import to_bytes
-from coord.recipes.view import View
+from coord.recipes.view import FIRST_READ_S, View
 
 EARLIER_VALUES_MAX = 20  # how far back the history is searched for a valid value
 _REPORT_RETRY_S = 5.0
+_DECLARE_DELAY_S = 0.1  # settings that are added together are declared together
 
 log = logging.getLogger("coord")
 
@@ -115,6 +118,10 @@ class Setting[T]:
     def _parse(self, raw: bytes) -> Any:
         return parse(raw, self._kind, self._default)
 
+    @cached_property
+    def _description(self) -> DeclaredSetting:
+        return DeclaredSetting.of(self.name, self._kind, self._default)
+
 
 class Config(View):
     """The settings under one prefix. Use as `async with Config(client, "config/app/") as config`.
@@ -125,23 +132,25 @@ class Config(View):
     Args:
         client: sends the requests.
         prefix: the common prefix of the keys.
-        cache: a file that keeps the last valid values. If it exists and the cluster does not answer
-            within two seconds, entering succeeds with these values and with `error` set.
+        cache: a file that keeps the last valid values. If the cluster has no quorum for two
+            seconds, entering succeeds with `error` set. The values then come from this file or
+            from a member that still answers, whichever is newer.
     """
+
+    _starts_from_member = True
 
     def __init__(
         self, client: KeyStore, prefix: Text, *, cache: str | PathLike[str] | None = None
     ) -> None:
-        super().__init__(client, prefix)
+        super().__init__(client, prefix, cache=cache)
         self._client = client
         self._prefix = ops.key_bytes(prefix)
         self._settings: dict[str, list[Setting[Any]]] = {}
         self._handlers: list[tuple[str, bool, Callable[[Change], object]]] = []
-        path = None if cache is None else Path(cache).expanduser().absolute()
-        self._cache = None if path is None else SettingCache(path, self._prefix)
-        self._cached: dict[str, bytes] = {}
         self._is_entered = False
+        self._additions = 0  # counts settings and handlers
         if hasattr(client, "session"):
+            self._add_background_loop(self._declare_until_added)
             self._add_background_loop(self._report_rejections)
 
     @property
@@ -166,7 +175,7 @@ class Config(View):
         declared._notify = self._notify
         self._read(declared)
         self._warn(declared)
-        self._wake()
+        self._note_addition()
         return declared
 
     def on_change(
@@ -180,6 +189,7 @@ class Config(View):
         """
         check_callback("handler", handler, may_be_async=True)
         self._handlers.append((name, prefix, handler))
+        self._note_addition()
 
     def raw(self, name: str) -> bytes | None:
         """Return the stored value of a name without conversion, or None."""
@@ -201,18 +211,12 @@ class Config(View):
         return await SettingHistory(self._client, self._prefix + name.encode()).write(raw)
 
     async def __aenter__(self) -> Self:
-        cached = None if self._cache is None else await asyncio.to_thread(self._cache.load)
+        await super().__aenter__()
         try:
-            if cached is None:
-                await super().__aenter__()
-            else:
-                await self._enter_with(cached)
+            await self._look_back_for_all()
             for setting in self._declared:
-                await self._look_back(setting)
                 self._warn(setting)
-            if self._cache is not None:
-                self._save()
-                await self._cache.saved()
+            await self._save()
         except BaseException:
             await super().__aexit__(None, None, None)
             raise
@@ -227,36 +231,40 @@ class Config(View):
     ) -> None:
         self._is_entered = False
         await super().__aexit__(kind, error, trace)
-        if self._cache is not None and self._task_pid == process.pid:
-            await self._cache.saved()
 
-    async def _enter_with(self, cached: dict[str, bytes]) -> None:
-        # Without revisions: the store that answers later may be another than the one cached.
-        kvs = (KeyValue(self._prefix + name.encode(), raw, 0, 0, 0) for name, raw in cached.items())
-        self._cached = cached
-        why = "no member has answered yet, so the cached settings are used"
-        await self._enter_unread({kv.key: kv for kv in kvs}, why)
-        error = self._why_stale()
-        if error is not None and not (isinstance(error, Unavailable) or self._is_patient):
-            raise error
+    async def _look_back_for_all(self) -> None:
+        """Search earlier values for invalid settings. An outage delays this only briefly."""
+        is_stale = self._is_in_outage
+        try:
+            async with asyncio.timeout(FIRST_READ_S if is_stale else None):
+                for setting in self._declared:
+                    await self._look_back(setting, is_stale=is_stale)
+        except (TimeoutError, Unavailable) as error:
+            if not is_stale:
+                raise
+            log.warning("cannot read earlier values of the settings in %s: %r", self._label, error)
 
-    async def _look_back(self, setting: Setting[Any]) -> None:
+    async def _look_back(self, setting: Setting[Any], *, is_stale: bool) -> None:
         """If the stored value is invalid, take the last valid one that the history still has."""
         kv = self._mirror.keys.get(self._prefix + setting.name.encode())
         with UntilCompacted():
             for _ in range(EARLIER_VALUES_MAX):
                 if not setting.problem or setting.revision or kv is None or kv.version <= 1:
                     return
-                kv = only(await self._client.get(kv.key, revision=kv.mod_revision - 1))
+                earlier = ops.get(kv.key, revision=kv.mod_revision - 1)
+                kv = only(await ask(self._client, earlier, serializable=is_stale))
                 if kv is not None:
                     setting._take_earlier(kv.value, kv.mod_revision)
         if kv is not None:
-            await self._search_edits(setting, kv)
+            await self._search_edits(setting, kv, is_stale=is_stale)
 
-    async def _search_edits(self, setting: Setting[Any], invalid: KeyValue) -> None:
+    async def _search_edits(
+        self, setting: Setting[Any], invalid: KeyValue, *, is_stale: bool
+    ) -> None:
         """Continue the search in the recorded edits, which survive compaction."""
         try:
-            edits = await SettingHistory(self._client, invalid.key).read()
+            history = SettingHistory(self._client, invalid.key)
+            edits = await (history.read_from_any_member() if is_stale else history.read())
         except Refused as error:
             if error.code is not ErrorCode.PERMISSION_DENIED:
                 raise
@@ -272,23 +280,57 @@ class Config(View):
                 return  # an edit was not recorded, so the cached value may be the newer one
             setting._take_earlier(edit.value, edit.revision)
 
+    def _note_addition(self) -> None:
+        self._additions += 1
+        self._wake()
+
+    async def _declare_until_added(self) -> None:
+        """Declare the present settings, until the program adds further ones."""
+        await self._until_declarable()
+        additions = self._additions
+
+        async def until_added() -> None:
+            await self._until(lambda: self._additions != additions)
+            await asyncio.sleep(_DECLARE_DELAY_S)
+
+        if not additions:
+            await until_added()
+            return
+        details = msgspec.json.encode(self._describe())
+        async with Declaration(self._client, RecipeKind.CONFIG, self._prefix, details) as declared:
+            await until_added()
+            declared.supersede()
+
+    def _describe(self) -> DeclaredConfig:
+        """Return the declaration, sorted so that equal programs share one."""
+        by_json = {
+            msgspec.json.encode(each._description): each._description for each in self._declared
+        }
+        return DeclaredConfig(
+            settings=tuple(by_json[text] for text in sorted(by_json)),
+            names=tuple(sorted({name for name, is_prefix, _ in self._handlers if not is_prefix})),
+            prefixes=tuple(sorted({name for name, is_prefix, _ in self._handlers if is_prefix})),
+        )
+
     async def _report_rejections(self) -> None:
-        """Tell `coord doctor` which settings are invalid, until that changes."""
-        await self.until(lambda: bool(self._find_rejected_keys()))
-        keys = self._find_rejected_keys()
+        """Report the invalid settings until they, or their values, change."""
+        await self.until(lambda: bool(self._find_rejected()))
+        rejected = self._find_rejected()
 
         async def until_changed() -> None:
-            await self.until(lambda: self._find_rejected_keys() != keys)
+            await self.until(lambda: self._find_rejected() != rejected)
 
         try:
-            await report_rejections(cast("SessionStore", self._client), keys, until_changed)
+            await report_rejections(cast("SessionStore", self._client), rejected, until_changed)
         except CoordError as error:  # not an error of the view, whose values may be up to date
             log.debug("cannot report invalid settings yet: %s", error)
             await asyncio.sleep(_REPORT_RETRY_S)
 
-    def _find_rejected_keys(self) -> list[bytes]:
-        names = {setting.name for setting in self._declared if setting.problem}
-        return [self._prefix + name.encode() for name in sorted(names)]
+    def _find_rejected(self) -> dict[bytes, int]:
+        """Return the keys of the invalid settings, each with the revision of its value."""
+        keys = sorted(self._prefix + each.name.encode() for each in self._declared if each.problem)
+        stored = self._mirror.keys
+        return {key: stored[key].mod_revision if key in stored else 0 for key in keys}
 
     @property
     def _declared(self) -> list[Setting[Any]]:
@@ -302,7 +344,7 @@ class Config(View):
         kv = self._mirror.keys.get(self._prefix + setting.name.encode())
         if kv is not None:
             setting.take(Change(setting.name, kv.value, kv.mod_revision), starting=True)
-            setting._fall_back(self._cached.get(setting.name))
+            setting._fall_back(self._loaded.values.get(setting.name) if self._loaded else None)
         elif setting._raw is not None:  # deleted while this was closed
             setting.take(Change(setting.name, None, self._mirror.revision), starting=True)
 
@@ -330,27 +372,11 @@ class Config(View):
             for wanted, is_prefix, handler in self._handlers if self._is_entered else ():
                 if name.startswith(wanted) if is_prefix else name == wanted:
                     self._notify(handler, change)
-        if self._is_entered:
-            self._save()
 
-    def _save(self) -> None:
-        if self._cache is not None:
-            self._cache.save_soon(self._valid_values)
-
-    def _valid_values(self) -> dict[str, bytes]:
-        values = {
-            key.removeprefix(self._prefix).decode(errors="replace"): kv.value
-            for key, kv in self._mirror.keys.items()
-        }
+    def _values_to_save(self) -> dict[str, bytes]:
         kept = {
             setting.name: setting._raw
             for setting in self._declared
             if setting.problem and setting._raw
         }
-        return values | kept
-
-    def _forked(self) -> None:
-        super()._forked()
-        if self._cache is not None:
-            process.keep_inherited(self._cache)
-            self._cache = SettingCache(self._cache.path, self._prefix)
+        return super()._values_to_save() | kept

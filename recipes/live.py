@@ -30,6 +30,8 @@ class Live(View):
         prefix: whether `key` is a prefix.
     """
 
+    _starts_from_member = True
+
     def __init__(
         self, client: KeyStore, key: Text, take: Take | None = None, *, prefix: bool = True
     ) -> None:

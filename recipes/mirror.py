@@ -18,7 +18,7 @@ from typing import Self
 from coord.client import ops
 from coord.client.large_reads import read_async, request_in_pages
 from coord.client.ops import Text
-from coord.errors import CoordError, ErrorCode, Unavailable
+from coord.errors import CoordError, ErrorCode, Refused, Unavailable
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.protocol.requests import Range
 from coord.recipes.parts.interfaces import Following, KeyStore, UntilCompacted, next_batch
@@ -144,11 +144,24 @@ class Mirror:
         watch = await self._watching.enter_async_context(
             self._client.watch(self._key, prefix=self._prefix, start_revision=revision + 1)
         )
-        events = _difference(self._keys, kvs, revision)
-        self._keys = kvs
-        self.revision = revision
         self._watch = watch
         self._last_watch = watch
+        return self._replace(kvs, revision)
+
+    async def _read_any_member(self) -> tuple[dict[bytes, KeyValue], int]:
+        """Return the keys and revision of one member. This needs no quorum, and may be stale."""
+        try:
+            return await read_all(self._client, self._key, prefix=self._prefix, serializable=True)
+        except Refused as error:
+            if error.code is not ErrorCode.FUTURE_REVISION:
+                raise
+            raise Unavailable("a later page was read from a member that is behind") from error
+
+    def _replace(self, keys: dict[bytes, KeyValue], revision: int) -> tuple[Event, ...]:
+        """Take the keys of a whole read, and return the difference."""
+        events = _difference(self._keys, keys, revision)
+        self._keys = keys
+        self.revision = revision
         return events
 
     def _apply(self, events: tuple[Event, ...]) -> None:
@@ -160,19 +173,20 @@ class Mirror:
 
 
 async def read_all(
-    client: KeyStore, key: bytes, *, prefix: bool
+    client: KeyStore, key: bytes, *, prefix: bool, serializable: bool = False
 ) -> tuple[dict[bytes, KeyValue], int]:
     """Read a key or prefix page by page, all at one revision.
 
     Returns:
         The keys and that revision.
     """
+    read = partial(ask, client, serializable=serializable)
     if not prefix:
-        reply = await client.get(key)
+        reply = await read(Range(key))
     else:
         # For "", from the first key on.
         op = Range(key or ops.FROM_KEY_END, range_end=ops.prefix_end(key))
-        reply = await read_async(partial(ask, client), request_in_pages(op, PAGE_KEYS))
+        reply = await read_async(read, request_in_pages(op, PAGE_KEYS))
     return {kv.key: kv for kv in reply.kvs}, reply.revision
 
 

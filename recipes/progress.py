@@ -17,6 +17,7 @@ from typing import Self, cast
 import msgspec
 
 from coord.client import ops
+from coord.client.concurrency.tasks import first_of
 from coord.client.ops import Text
 from coord.client.retrying import is_closed
 from coord.errors import CoordError
@@ -25,6 +26,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, Txn
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.background_loop import BackgroundLoop
+from coord.recipes.parts.declarations import Declaration, RecipeKind
 from coord.recipes.parts.decoding import UNREADABLE, encoded
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, SessionStore
 from coord.recipes.parts.threads import thread_safe
@@ -33,6 +35,7 @@ from coord.recipes.view import View
 
 SENT_BYTES = 1_000_000  # in one request, unless a single report is larger
 LEAVE_TIMEOUT_S = 1.0  # for the last reports when the reporter is closed
+DECLARE_AFTER_S = 5.0  # a reporter for one short task leaves no declaration behind
 
 log = logging.getLogger("coord")
 
@@ -72,6 +75,8 @@ class Reporter:
         prefix: the common prefix of the keys.
         by: the reporter's name, shown with each report.
     """
+
+    _is_declared = True
 
     def __init__(
         self, client: KeyStore, session: KeptLease | None, prefix: Text, by: str = ""
@@ -167,11 +172,18 @@ class Reporter:
 
     async def _run(self) -> None:
         try:
-            await self._sending.repeat(self._under_a_session)
+            sending = self._sending.repeat(self._under_a_session)
+            await (first_of(sending, self._stay_declared()) if self._is_declared else sending)
         except CoordError as error:
             self._sending.error = error
             if (self._reports or self._unsent) and not is_closed(error):
                 log.warning("%s has stopped: %s", self._label, error)
+
+    async def _stay_declared(self) -> None:
+        declaration = Declaration(self._client, RecipeKind.PROGRESS, self._prefix)
+        while True:
+            await asyncio.sleep(DECLARE_AFTER_S)
+            await declaration.refresh()
 
     async def _under_a_session(self) -> None:
         if self._session is not None:

@@ -7,10 +7,12 @@ Cost: a lease, a write, four reads and two watches to register, one read to look
 watch to follow.
 """
 
+import asyncio
 from collections.abc import Callable
 from functools import partial
 from ipaddress import ip_address
 from itertools import groupby
+from os import PathLike
 from typing import Self
 
 from coord.aliases import Duration, to_ms, to_seconds
@@ -159,9 +161,16 @@ class Registry:
         """Let a drained instance get calls again, and return whether it was drained."""
         return await self._drains(service).remove(address)
 
-    def follow(self, service: str) -> Instances:
-        """Create a live list of a service's instances, for `async with`."""
-        return Instances(self._client, self._service(service))
+    def follow(self, service: str, *, cache: str | PathLike[str] | None = None) -> Instances:
+        """Create a live list of a service's instances, for `async with`.
+
+        Args:
+            service: the name of the service.
+            cache: a file that keeps the last list. If the cluster has no quorum for two seconds,
+                entering succeeds with `error` set. The list then comes from this file or from a
+                member that still answers, whichever is newer.
+        """
+        return Instances(self._client, self._service(service), cache=cache)
 
     def _drains(self, service: str) -> Drains:
         return Drains(self._client, service, self._service(service))
@@ -178,11 +187,16 @@ class Registry:
 class Instances(View):
     """The live instances of one service, kept up to date. Created by `Registry.follow`."""
 
-    def __init__(self, client: KeyStore, prefix: bytes) -> None:
+    _starts_from_member = True
+
+    def __init__(
+        self, client: KeyStore, prefix: bytes, *, cache: str | PathLike[str] | None = None
+    ) -> None:
         self._listing = Listing(partial(decode_status, ""))
         self._usable: tuple[Instance, ...] | None = None
-        super().__init__(client, prefix)
+        super().__init__(client, prefix, cache=cache)
         self._reported: tuple[Instance, ...] = ()
+        self._add_background_loop(self._stay_declared)
 
     @property
     def living(self) -> tuple[Instance, ...]:
@@ -208,6 +222,11 @@ class Instances(View):
         await self.until(lambda: self.living != self._reported)
         self._reported = self.living
         return self.living
+
+    async def _stay_declared(self) -> None:
+        await self._until_declarable()
+        async with Declaration(self._store, RecipeKind.CALLER, self._mirror._key):
+            await asyncio.Future()
 
     def _reset(self) -> None:
         self._listing.reset(self._mirror.keys.values())

@@ -5,6 +5,10 @@ survives outages, invalid values, failing callbacks and forks, and stops when it
 Its main background task follows the keys. Subclasses can add tasks, which run on the same loop
 (`parts/background_loop.py`).
 
+A patient or cached view can start during an outage. Until its first linearizable read, it has the
+newer of two copies: its cache file, and the keys of any member that still answers. Revisions decide
+which is newer. They also grow across a restore, so a restored member is newer than an earlier file.
+
 In a forked child, the views of a blocking client resume immediately. They join an election only
 when they are first used there, because most children, such as pool processes, must never become the
 leader. A process forked by a build's computation counts as part of that computation. Its views
@@ -18,6 +22,7 @@ import os
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import timedelta
+from pathlib import Path
 from types import TracebackType
 from typing import Self
 from weakref import WeakSet
@@ -26,7 +31,7 @@ from coord.client import ops
 from coord.client.concurrency.callbacks import check_callback
 from coord.client.concurrency.tasks import first_of
 from coord.client.ops import Text
-from coord.client.retrying import is_closed
+from coord.client.retrying import is_closed, until_answered
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.process import forks as process
 from coord.protocol.model import Event, KeyValue
@@ -36,6 +41,7 @@ from coord.recipes.parts.background_loop import BackgroundLoop
 from coord.recipes.parts.handlers import Handlers
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.threads import is_computing
+from coord.recipes.parts.view_cache import SavedCopy, ViewCache
 lazy from coord.client.concurrency.portal import Portal
 
 STALE_S = 5.0  # members send news every second, and an election takes about two
@@ -48,14 +54,26 @@ class View:
     """A local copy of keys that is updated inside `async with`, and reports when it is stale."""
 
     _outlives_fork = True
+    _starts_from_member = False  # not for views whose users act on each change, such as a latch
 
-    def __init__(self, client: KeyStore, key: Text, *, prefix: bool = True) -> None:
+    def __init__(
+        self,
+        client: KeyStore,
+        key: Text,
+        *,
+        prefix: bool = True,
+        cache: str | os.PathLike[str] | None = None,
+    ) -> None:
         self._store = client
+        path = None if cache is None else Path(cache).expanduser().absolute()
+        self._cache = None if path is None else ViewCache(path, ops.key_bytes(key))
+        self._loaded: SavedCopy | None = None  # what the cache contained at the start
         self._mirror = Mirror(client, key, prefix=prefix)
         self._label = f"{type(self).__name__} of {ops.key_bytes(key).decode(errors='replace')!r}"
         self._moved = asyncio.Event()
         self._altered = asyncio.Event()  # like `_moved`, but not set if only the revision grows
         self._tried = asyncio.Event()  # the first read has succeeded or failed
+        self._tried_member = asyncio.Event()  # so has the read of one member, or none is needed
         self._task: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._end: CoordError | None = None  # why it has stopped
@@ -93,8 +111,9 @@ class View:
     def patient(self) -> Self:
         """Let `async with` succeed while the cluster is unreachable, and return this view.
 
-        The block then starts after at most two seconds, with an empty view and `error` set. The
-        keys arrive later, as changes.
+        The block then starts after at most two seconds, with `error` set. A `Live`, a `Config` or a
+        service's instances start with the keys of a member that still answers. Other views start
+        empty. The current keys arrive later, as changes.
         """
         self._is_patient = True
         return self
@@ -122,8 +141,8 @@ class View:
             await (self._moved if on_progress else self._altered).wait()
 
     async def __aenter__(self) -> Self:
-        if self._is_patient:
-            await self._enter_unread({}, "no member has answered yet")
+        if self._is_patient or self._cache is not None:
+            await self._enter_unread()
         else:
             await self._mirror.__aenter__()
             self._reset()
@@ -147,6 +166,8 @@ class View:
         await asyncio.wait((task,))
         await self._mirror.__aexit__(kind, error, trace)
         await self._calls.close()
+        if self._cache is not None:
+            await self._cache.saved()
 
     # --- for subclasses ---
 
@@ -171,16 +192,57 @@ class View:
         """Wait until this view may stand for election in this process."""
         await self.until(lambda: self._may_stand)
 
-    async def _enter_unread(self, keys: Mapping[bytes, KeyValue], why: str) -> None:
-        """Begin with these keys, and wait briefly for those of the store."""
-        self._mirror._assume(keys)
+    async def _until_declarable(self) -> None:
+        """Wait until the view has been read, and is used in this process."""
+        await self._until(lambda: self._may_stand and self._following.error is None)
+
+    def _values_to_save(self) -> dict[str, bytes]:
+        """Return the values for the cache, by name."""
+        return {
+            key.removeprefix(self._mirror._key).decode(errors="replace"): kv.value
+            for key, kv in self._mirror.keys.items()
+        }
+
+    async def _save(self) -> None:
+        """Update the cache, and wait for that."""
+        self._save_soon()
+        if self._cache is not None:
+            await self._cache.saved()
+
+    # --- starting ---
+
+    async def _enter_unread(self) -> None:
+        """Begin with the cached keys, if any, and wait briefly for those of the store."""
+        if self._cache is not None:
+            self._loaded = await asyncio.to_thread(self._cache.load)
+        self._mirror._assume(self._loaded.to_keys() if self._loaded else {})
+        if self._starts_from_member:
+            self._mirror.revision = 0  # until the keys come from a member
         self._reset()
-        self._start(Unavailable(why))
+        consequence = ", so the cached values are used" if self._loaded else ""
+        self._start(Unavailable("no member has answered yet" + consequence))
         try:
             await self._first_read()
+            if not self._is_patient:
+                await self._require_contents()
+            await self._save()
         except BaseException:
             await View.__aexit__(self, None, None, None)
             raise
+
+    async def _require_contents(self) -> None:
+        """Raise the error of the first read, unless it is an outage and there is a copy."""
+
+        def has_copy() -> bool:
+            return self._loaded is not None or self._mirror.revision > 0
+
+        def has_tried_all() -> bool:
+            return self._tried.is_set() and self._tried_member.is_set()
+
+        await self._until(lambda: has_copy() or has_tried_all() or not self._is_in_outage)
+        error = self._end or self._following.error
+        if error is not None and not (isinstance(error, Unavailable) and has_copy()):
+            raise error
 
     def _start(self, failure: CoordError | None) -> None:
         """Follow in the background. With a `failure`, the mirror has yet to be read."""
@@ -193,6 +255,9 @@ class View:
         self._calls = Handlers()
         self._moved, self._tried = asyncio.Event(), asyncio.Event()
         self._altered = asyncio.Event()
+        self._tried_member = asyncio.Event()
+        if failure is None or not self._starts_from_member:
+            self._tried_member.set()
         self._task_pid = process.pid
         if not self._pid:  # it is entered, not restarted
             self._pid = process.pid
@@ -209,17 +274,54 @@ class View:
         with suppress(TimeoutError):
             async with asyncio.timeout(FIRST_READ_S):
                 await self._tried.wait()
+                if self._is_in_outage:
+                    await self._tried_member.wait()
         self._report()
+
+    @property
+    def _is_in_outage(self) -> bool:
+        return isinstance(self._following.error, Unavailable) and self._mirror._watch is None
+
+    async def _start_from_member(self) -> None:
+        """If the first read is late, read from any member. Never returns, like the other loops."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(FIRST_READ_S / 2):
+                await self._tried.wait()
+        try:
+            await until_answered(self._read_member, lambda _: self._end_member_attempt())
+        except CoordError as error:
+            if self._is_in_outage:  # for example, the permission was revoked before the outage
+                self._following.fails(error)
+                self._tried.set()
+        self._end_member_attempt()
+        await asyncio.Future()
+
+    def _end_member_attempt(self) -> None:
+        self._tried_member.set()
+        self._wake()
+
+    async def _read_member(self) -> None:
+        if not self._is_in_outage:
+            return
+        keys, revision = await self._mirror._read_any_member()
+        if self._is_in_outage and self._is_newer(revision):
+            why = "the cluster has not answered yet, so the last state of one member is used"
+            self._following.error = Unavailable(why)
+            self._handle(self._mirror._replace(keys, revision))
+
+    def _is_newer(self, revision: int) -> bool:
+        """Tell whether keys at `revision` are at least as new as the present ones."""
+        if self._mirror.revision or self._loaded is None:
+            return revision >= self._mirror.revision
+        return self._loaded.revision is not None and revision >= self._loaded.revision
 
     # --- following ---
 
     async def _run(self) -> None:
         self._watch_clock()
+        loops = [loop.repeat(step) for loop, step in self._background_loops.items()]
         await first_of(
-            *(
-                background_loop.repeat(step)
-                for background_loop, step in self._background_loops.items()
-            )
+            *loops, *(() if self._tried_member.is_set() else [self._start_from_member()])
         )
 
     async def _follow(self) -> None:
@@ -232,15 +334,26 @@ class View:
                 events = await self._mirror._next()
             finally:
                 self._tried.set()
-            try:
-                if events:
-                    self._take(events)
-            except Exception:
-                log.exception("%s could not handle a change; continuing", self._label)
+            self._handle(events)
             self._following.works()
             if self._has_warned:
                 self._report()
             self._wake(is_progress_only=not events)
+
+    def _handle(self, events: tuple[Event, ...]) -> None:
+        if events:
+            try:
+                self._take(events)
+            except Exception:
+                log.exception("%s could not handle a change; continuing", self._label)
+            self._save_soon()
+
+    def _save_soon(self) -> None:
+        mirror = self._mirror
+        if self._cache is not None and mirror.revision:
+            self._cache.save_soon(
+                lambda: SavedCopy(mirror._key, self._values_to_save(), mirror.revision)
+            )
 
     def _changed(self) -> None:
         self._report()
@@ -336,6 +449,8 @@ class View:
             self._may_stand = False
             process.keep_inherited(dict(vars(self)), dict(vars(self._mirror)))
             self._timer = None
+            if self._cache is not None:
+                self._cache = ViewCache(self._cache.path, self._mirror._key)
             self._mirror._assume(self._mirror.keys)
             self._start(Unavailable("it has not been read since the fork"))
             self._forked()

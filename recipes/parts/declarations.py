@@ -35,6 +35,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import LeaseKeepAliveReply, Txn
 from coord.recipes.parts.expiry import LeaseMaker
 from coord.recipes.parts.interfaces import KeyStore, SessionStore, only
+from coord.recipes.parts.liveness import liveness_session
 from coord.recipes.parts.paging import Pages
 
 KEPT_S = 7 * 86_400
@@ -111,6 +112,8 @@ class Declaration:
         self._running_key = b""
         self._task: asyncio.Task[None] | None = None
         self._pid = 0
+        self._is_superseded = False
+        self._storing = asyncio.Lock()
 
     async def refresh(self) -> None:
         """Store the declaration if that is due. Except once a day, this returns immediately."""
@@ -124,6 +127,10 @@ class Declaration:
         except (CoordError, TimeoutError) as error:
             pause_s = self._pause_after(error)
         self._due_s = time.monotonic() + pause_s
+
+    def supersede(self) -> None:
+        """Delete the declaration when the block ends, unless other programs run with it."""
+        self._is_superseded = True
 
     async def __aenter__(self) -> Self:
         if implements(self._client, _Store):
@@ -141,12 +148,19 @@ class Declaration:
         self._task = None
         if task is None or self._pid != process.pid:
             return
-        task.cancel()  # it closes its session concurrently, so an outage delays the exit only once
         try:
-            if self._running_key and not isinstance(error, Exception):
-                await self._record_end()
+            async with asyncio.timeout(TIMEOUT_S):
+                # Interrupting the first write could leave its lease behind, empty, for a week.
+                async with self._storing:
+                    task.cancel()  # it closes its session concurrently with the next request
+                if self._running_key and not isinstance(error, Exception):
+                    await self._record_end()
+        except (CoordError, TimeoutError) as failure:
+            log.debug("cannot record the end of %r: %r", self._folder, failure)
         finally:
             self._running_key = b""
+            if not task.cancelling():
+                task.cancel()
             await asyncio.wait((task,))
 
     async def _keep(self, client: _Store) -> None:
@@ -159,12 +173,15 @@ class Declaration:
                 await asyncio.sleep(self._pause_after(error))
 
     async def _keep_under_session(self, client: _Store) -> None:
-        lease = await self._store_details(client)
-        async with client.session(ttl=RUNNING_TTL_S) as session:
+        async with self._storing:
+            lease = await self._store_details(client)
+        async with liveness_session(client, RUNNING_TTL_S * 1000) as session:
             self._running_key = self._folder + _RUNNING + b"%x" % session.lease
             while not session.lost.is_set():
                 await client.txn(
                     success=[
+                        # Again, because another program may have just superseded the details.
+                        ops.put(self._folder + _DETAILS, self._details, lease=lease),
                         ops.put(self._folder + _UNENDED, lease=lease),
                         ops.put(self._running_key, lease=session.lease),
                     ]
@@ -193,18 +210,16 @@ class Declaration:
             await client.revoke(lease)  # another program has just written the key
 
     async def _record_end(self) -> None:
+        ending = (_UNENDED, _DETAILS) if self._is_superseded else (_UNENDED,)
+
         def end_if_running(count: int) -> Txn:
             is_last = ops.count(self._folder + _RUNNING, "==", count)
-            return ops.txn([is_last], [ops.delete(self._folder + _UNENDED)])
+            return ops.txn([is_last], [ops.delete(self._folder + name) for name in ending])
 
         # The key is deleted in the same step, so that programs which end together have a last one.
         is_counted = ops.exists(self._running_key)
         steps = [end_if_running(1), ops.delete(self._running_key)]
-        try:
-            async with asyncio.timeout(TIMEOUT_S):
-                await self._client.txn([is_counted], steps, [end_if_running(0)])
-        except (CoordError, TimeoutError) as error:
-            log.debug("cannot record the end of %r: %r", self._folder, error)
+        await self._client.txn([is_counted], steps, [end_if_running(0)])
 
     def _pause_after(self, error: Exception) -> int:
         """Log a failed attempt, and return the seconds until the next one."""

@@ -122,6 +122,8 @@ async def read_keys(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | 
     return list(map(only, await read_each(client, [ops.get(key) for key in keys])))
 
 
-async def ask(client: KeyStore, op: Range) -> RangeReply:
-    """Read a range with all its options."""
-    return await client.get(op.key, **options(op))
+async def ask(client: KeyStore, op: Range, *, serializable: bool = False) -> RangeReply:
+    """Read a range with all its options. A `serializable` read may be stale."""
+    return await client.get(
+        op.key, **options(op), **({"serializable": True} if serializable else {})
+    )

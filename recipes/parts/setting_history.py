@@ -18,6 +18,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.paging import ask
 
 PREFIX = b"config-history/"
 EDITS_KEPT = 20
@@ -60,6 +61,11 @@ class SettingHistory:
         """Return the edits, oldest first. The last one is the current state."""
         edits, _ = await self._read()
         return edits
+
+    async def read_from_any_member(self) -> list[Edit]:
+        """Return the recorded edits, oldest first. This needs no quorum, and may be stale."""
+        history = await ask(self._client, ops.get(self._prefix, prefix=True), serializable=True)
+        return [edit for kv in history.kvs if (edit := _decode(kv))]
 
     async def write(self, value: bytes) -> int:
         """Change the setting, and return the revision.

@@ -1,12 +1,15 @@
-"""Records which settings have a value that running programs reject, for `coord doctor`.
+"""Records which settings have a value that running programs reject.
 
-Only a program knows the type of a setting. While it rejects a value, it keeps an empty key under
+Only a program can run all checks of a setting. While it rejects a value, it keeps a key under
 `config-rejected/KEY` with a lease, so the report ends when the value or the program is replaced.
+The report contains the revision of the rejected value. Those of 0.13.0 are empty.
 """
 
+import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Mapping
+from contextlib import suppress
 from typing import Any
 
 from coord.client.concurrency.tasks import first_of
@@ -21,13 +24,16 @@ log = logging.getLogger("coord")
 
 
 async def report_rejections(
-    client: SessionStore, keys: Iterable[bytes], until: Callable[[], Coroutine[Any, Any, None]]
+    client: SessionStore,
+    revisions: Mapping[bytes, int],
+    until: Callable[[], Coroutine[Any, Any, None]],
 ) -> None:
     """Report settings as rejected until `until()` returns or the lease is lost."""
     try:
         async with client.session(ttl=_TTL_MS / 1000) as session:
-            for key in keys:
-                await client.put(PREFIX + key + b"\0%x" % session.lease, lease=session.lease)
+            for key, revision in revisions.items():
+                report = PREFIX + key + b"\0%x" % session.lease
+                await client.put(report, b"%d" % revision, lease=session.lease)
             await first_of(until(), session.lost.wait())
     except Refused as error:
         if error.code is not ErrorCode.PERMISSION_DENIED:
@@ -36,8 +42,24 @@ async def report_rejections(
         await until()
 
 
-async def read_rejections(client: KeyStore) -> Counter[str]:
-    """Return how many programs reject each setting, by its key."""
-    reports = [kv.key async for page in Pages(client, PREFIX, limit=1_000) for kv in page.kvs]
+async def wait_for_rejection(client: KeyStore, key: bytes, revision: int, wait_s: float) -> bool:
+    """Tell whether a program reports within `wait_s` that it rejects the value of `revision`.
+
+    Raises:
+        Refused: the user may not read the reports.
+    """
+    reports = client.watch(PREFIX + key + b"\0", prefix=True, start_revision=revision + 1)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(wait_s), reports as batches:
+            async for batch in batches:
+                if any(event.kv.value == b"%d" % revision for event in batch.events):
+                    return True
+    return False
+
+
+async def read_rejections(client: KeyStore, prefix: bytes = b"") -> Counter[str]:
+    """Return how many programs reject each setting under a prefix, by its key."""
+    pages = Pages(client, PREFIX + prefix, limit=1_000)
+    reports = [kv.key async for page in pages for kv in page.kvs]
     keys = (report.removeprefix(PREFIX).rpartition(b"\0")[0] for report in reports)
     return Counter(key.decode(errors="backslashreplace") for key in keys)

@@ -40,8 +40,8 @@ def parse(raw: bytes, kind: Any, default: object = None) -> Any:
         except Exception as error:  # noqa: BLE001 - the checks of a class may raise anything
             errors.append(error)
             continue
-        typed = _not_finite(reading, in_text=True)  # a class may also have them as defaults
-        if typed and (unexpected := (typed & _not_finite(value)) - _not_finite(default)):
+        typed = find_not_finite(reading, in_text=True)  # a class may also have them as defaults
+        if typed and (unexpected := (typed & find_not_finite(value)) - find_not_finite(default)):
             raise ValueError(f"Expected a finite number, got {min(unexpected)}")
         return value
     first = errors[0]
@@ -62,12 +62,12 @@ def to_bytes(value: object) -> bytes:
     if isinstance(value, float) and not math.isfinite(value):
         return str(value).encode()
     raw = msgspec.json.encode(value, enc_hook=_plain)
-    if lost := _not_finite(value) - _not_finite(msgspec.json.decode(raw), in_text=True):
+    if lost := find_not_finite(value) - find_not_finite(msgspec.json.decode(raw), in_text=True):
         raise TypeError(f"JSON cannot represent {min(lost)}; write it as text")
     return raw
 
 
-def _not_finite(value: object, *, in_text: bool = False) -> set[str]:
+def find_not_finite(value: object, *, in_text: bool = False) -> set[str]:
     """Return which of "NaN", "inf" and "-inf" a value contains, at any depth."""
     spellings: set[str] = set()
     parts = [msgspec.to_builtins(value, builtin_types=(Decimal,), enc_hook=_fields)]

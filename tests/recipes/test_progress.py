@@ -8,6 +8,7 @@ import pytest
 from coord.errors import Misuse
 from coord.protocol.requests import Txn, TxnReply
 from coord.recipes.errors import SessionLost
+from coord.recipes.parts.declarations import read_declarations
 from coord.recipes.progress import Board, Progress, Reporter
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
@@ -226,3 +227,12 @@ async def test_session_loss_stops_a_reporter_with_an_error_unless_it_owns_the_se
         await board.until(lambda: list(board.tasks) == ["free"])
         assert (type(bound.error), free.error) == (SessionLost, None)
     assert "Reporter of 'p/' has stopped" in caplog.text
+
+
+@in_loop
+async def test_a_reporter_that_stays_open_is_declared(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("coord.recipes.progress.DECLARE_AFTER_S", 0)
+    client = LocalCluster().client()
+    async with Reporter(client, None, "p/"):
+        await settle()
+    assert [declared.kind for declared in await read_declarations(client, b"p/")] == ["progress"]

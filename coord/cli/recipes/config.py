@@ -1,6 +1,8 @@
 """`coord config`: read, change and follow an application's settings."""
 
 import os
+import shlex
+from collections import Counter
 from datetime import UTC, datetime
 from typing import Any
 
@@ -11,15 +13,20 @@ from coord.cli.arguments import BYTES
 from coord.cli.output import Format, Table, print_bytes, print_result, readable, write_out
 from coord.cli.recipes.connection import with_aio_client
 from coord.client.ops import key_bytes
+from coord.process.terminal import escaped
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import SessionStore
+from coord.recipes.parts.setting_checks import SettingChecks
 from coord.recipes.parts.setting_history import Edit, SettingHistory
+from coord.recipes.parts.setting_rejections import read_rejections, wait_for_rejection
 from coord.recipes.parts.timer import WallTimer
 from coord.workers.jobs.activity import ActivityLog
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
+from coord.workers.jobs.role_fallback import if_permitted
 
 PREFIX = "config/"
+REJECTION_WAIT_S = 1.0  # for programs to run validators that their declarations cannot express
 
 
 @click.group(name="config")
@@ -32,6 +39,7 @@ def config() -> None:
     Example:
         coord config set search rate 250
         coord config get search
+        coord config describe search
         coord config follow search
     """
 
@@ -71,6 +79,8 @@ async def get(client: SessionStore, form: Format, app: str, name: str | None, pr
     Without NAME, prints one NAME=VALUE line per setting. With NAME, prints only the value. The exit
     code is 1 if the setting does not exist.
 
+    Values that programs reject, and names that look misspelt, are reported on the standard error.
+
     \b
     Example:
         coord config get search
@@ -99,33 +109,121 @@ async def get(client: SessionStore, form: Format, app: str, name: str | None, pr
         print_text,
         Table(("name", "value", "revision"), rows),
     )
+    values = {_name(kv.key, start): kv.value for kv in kvs}
+    problems = await _find_problems(client, start, await SettingChecks.read(client, start), values)
+    for setting, problem in problems.items():
+        _warn(f"{setting}: {problem}")
+
+
+@config.command(name="describe")
+@click.argument("app")
+@_prefixed
+@write_out()
+@with_aio_client
+async def describe(client: SessionStore, form: Format, app: str, prefix: str) -> None:
+    """List the settings of APP with their types, defaults and problems.
+
+    This includes settings that programs declare, but that have no stored value. A default is shown
+    only if it is a boolean, a number or a duration.
+
+    \b
+    Example:
+        coord config describe search
+    """
+    start = _app_folder(prefix, app).encode()
+    kvs, _ = await read_all(client, start, prefix=True)
+    values = {_name(key, start): kv.value for key, kv in kvs.items()}
+    checks = await SettingChecks.read(client, start)
+    problems = await _find_problems(client, start, checks, values)
+    documents = []
+    rows = []
+    for name in sorted({*values, *checks.settings}):
+        declared = checks.settings.get(name, ())
+        types = sorted({str(each.type) for each in declared})
+        defaults = sorted({each.default for each in declared if each.default is not None})
+        value = values.get(name)
+        problem = problems.get(name, "")
+        documents.append(
+            {
+                "name": name,
+                "value": None if value is None else _value(value),
+                "is_set": value is not None,
+                "types": types,
+                "defaults": defaults,
+                "problem": problem,
+            }
+        )
+        shown = "(default)" if value is None else value
+        rows.append((name, shown, " or ".join(types), " or ".join(defaults), problem))
+    print_result(form, documents, Table(("name", "value", "type", "default", "problem"), rows))
+
+
+async def _find_problems(
+    client: SessionStore, start: bytes, checks: SettingChecks, values: dict[str, bytes]
+) -> dict[str, str]:
+    """Return what is wrong with stored values, by name."""
+    rejections: Counter[str] = Counter()
+    with if_permitted():
+        rejections = await read_rejections(client, start)
+    folder = start.decode(errors="backslashreplace")
+    problems = {
+        name: checks.find_problem(name, value, rejections[folder + name])
+        for name, value in values.items()
+    }
+    return {name: problem for name, problem in problems.items() if problem}
+
+
+def _warn(text: str) -> None:
+    click.echo(f"coord: warning: {escaped(text)}", err=True)
 
 
 @config.command(name="set")
 @click.argument("app")
 @click.argument("name")
 @click.argument("value", type=BYTES)
+@click.option("--force", is_flag=True, help="Write the value even if programs would reject it.")
 @_prefixed
 @write_out()
 @with_aio_client
 async def set_(
-    client: SessionStore, form: Format, app: str, name: str, value: bytes, prefix: str
+    client: SessionStore, form: Format, app: str, name: str, value: bytes, force: bool, prefix: str
 ) -> None:
     """Set the setting NAME of APP to VALUE.
 
     VALUE is JSON or plain text. The edit is recorded in the setting's history, and in
     `coord activity`.
 
-    Programs that follow the setting are notified immediately. A program that expects a different
-    type keeps the last valid value.
+    The value is refused if it does not fit the type that the programs declare. A name that no
+    program declares is written with a warning. If running programs have their own validators, the
+    command waits a second for their verdict; if they reject the written value, the exit code is 1.
 
     \b
     Example:
         coord config set search rate 250
         coord config set search hosts '["10.0.0.7", "10.0.0.8"]'
     """
-    revision = await _open_history(client, prefix, app, name).write(value)
-    await _record_activity(client, "set", _app_folder(prefix, app) + name)
+    setting = _open_history(client, prefix, app, name)
+    folder = _app_folder(prefix, app)
+    verdict = (await SettingChecks.read(client, key_bytes(folder))).check(name, value)
+    if verdict.refusal and not force:
+        raise click.ClickException(
+            f"{name} was not changed, because {readable(value)!r:.100} is invalid: "
+            f"{escaped(verdict.refusal)}. To write it anyway, add --force."
+        )
+    revision = await setting.write(value)
+    await _record_activity(client, "set", folder + name)
+    if warning := verdict.refusal or verdict.warning:
+        _warn(warning)
+    if verdict.may_be_rejected and not force:
+        with if_permitted():
+            key = key_bytes(folder + name)
+            if await wait_for_rejection(client, key, revision, REJECTION_WAIT_S):
+                options = () if prefix == PREFIX else ("--prefix", prefix)
+                raise click.ClickException(
+                    f"{name} was changed, but a running program rejects the value and keeps its "
+                    "previous one. The program's log has the reason. To undo the change, run: "
+                    f"coord config undo {shlex.join((app, name, *options))}"
+                )
     print_result(
         form,
         {"revision": revision},
@@ -174,7 +272,8 @@ async def undo(
     Restores the value that the setting had before EDIT.
 
     EDIT is a number from `coord config history`; the default is the last edit. The undo is recorded
-    as a new edit, so a second undo reverts it. Undoing the creation of a setting deletes it.
+    as a new edit, so a second undo reverts it. Undoing the creation of a setting deletes it. If
+    programs would reject the restored value, it is restored with a warning.
 
     \b
     Example:
@@ -186,6 +285,10 @@ async def undo(
     await _record_activity(client, "undo", _app_folder(prefix, app) + name)
     current = (await setting.read())[-1]
     print_result(form, lambda: _edit_json(current), lambda: f"{name} is now {_edit_value(current)}")
+    if current.value is not None:
+        checks = await SettingChecks.read(client, key_bytes(_app_folder(prefix, app)))
+        if problem := checks.find_problem(name, current.value):
+            _warn(f"{name}: {problem}")
 
 
 def _open_history(client: SessionStore, prefix: str, app: str, name: str) -> SettingHistory:

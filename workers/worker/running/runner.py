@@ -29,6 +29,12 @@ from coord.workers.worker.running.start_reports import StartReports
 from coord.workers.worker.session_context import SessionContext
 
 
+class _JobReporter(Reporter):
+    """Reports the progress of jobs. It is part of the job space, so it is not declared."""
+
+    _is_declared = False
+
+
 class Runner:
     """Starts the admitted jobs, follows them while they run, and stops them on request."""
 
@@ -63,7 +69,7 @@ class Runner:
         self._is_drained = is_drained
         self._on_slots_freed = on_slots_freed
         self._jobs_with_progress: set[str] = set()
-        self._reporter = Reporter(client, context.lease, places.progress, by=name)
+        self._reporter = _JobReporter(client, context.lease, places.progress, by=name)
         self._starts = StartReports(context.job_space)
         self._cancels = CancelRequests(client, places)
         self._log_feeds = LogFeeds(client, places, name, self._request_log)

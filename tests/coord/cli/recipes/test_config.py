@@ -1,11 +1,18 @@
 """`coord config`: settings for people."""
 
+import asyncio
+import dataclasses
 import json
 from typing import Any
 
+import msgspec
 import pytest
 
 from coord import ops
+from coord.cli.recipes import config as commands
+from coord.recipes import Config
+from coord.recipes.parts import setting_rejections
+from coord.testing.local import settle
 
 
 def test_settings_can_be_read_by_name_or_all_together(coord_command: Any) -> None:
@@ -93,3 +100,102 @@ def test_edits_are_in_the_activity_log_without_their_values(coord_command):
     output = coord_command("activity", "search/password", "-w", "json").stdout
     assert [record["action"] for record in json.loads(output)] == ["undo", "set"]
     assert "hunter2" not in output
+
+
+class Ranking(msgspec.Struct):
+    title: float = 2.0
+
+
+@dataclasses.dataclass
+class Window:
+    hours: int = 1
+
+    def __post_init__(self) -> None:
+        if self.hours > 24:
+            raise ValueError("longer than a day")
+
+
+def declare(coord_command: Any) -> None:
+    """Leave the declaration of a program that is still running."""
+
+    async def run() -> list[Any]:
+        client = coord_command.cluster.client()
+        config = Config(client, "config/search/")
+        config.setting("open", bool, True)
+        config.setting("token", str, "hunter2")
+        config.setting("ranking", Ranking, Ranking())
+        config.setting("window", Window, Window())
+        async with config:
+            await settle()
+            return (await client.get("coord.recipes/", prefix=True)).kvs
+
+    for kv in asyncio.run(run()):
+        coord_command.cluster.write(ops.put(kv.key, kv.value))
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "reason", "mark"),
+    [
+        ("open", "flase", "Expected `bool`", "open: rejected"),
+        ("ranking", '{"titel": 3}', "unknown field `titel`", "ranking: partly ignored"),
+    ],
+)
+def test_a_mistaken_value_is_refused_unless_forced(coord_command, name, value, reason, mark):
+    declare(coord_command)
+    refused = coord_command("config", "set", "search", name, value)
+    assert (refused.exit_code, refused.stdout) == (1, "")
+    assert all(text in refused.stderr for text in ("was not changed", reason, "--force"))
+    assert coord_command("config", "get", "search").stdout == ""
+    forced = coord_command("config", "set", "search", name, value, "--force")
+    assert (forced.stdout, reason in forced.stderr) == ("OK\n", True)
+    listed = coord_command("config", "get", "search")
+    assert (listed.stdout, mark in listed.stderr) == (f"{name}={value}\n", True)
+
+
+def test_a_misspelt_name_is_written_with_a_warning(coord_command: Any) -> None:
+    declare(coord_command)
+    result = coord_command("config", "set", "search", "opne", "no")
+    assert (result.exit_code, result.stdout) == (0, "OK\n")
+    assert "no program declares the setting opne; did you mean open?" in result.stderr
+
+
+def test_an_undo_restores_a_rejected_value_with_a_warning(coord_command: Any) -> None:
+    coord_command("config", "set", "search", "open", "flase")
+    declare(coord_command)
+    assert coord_command("config", "set", "search", "open", "no").stderr == ""
+    result = coord_command("config", "undo", "search", "open")
+    assert (result.exit_code, result.stdout) == (0, "open is now flase\n")
+    assert "open: rejected" in result.stderr
+
+
+@pytest.mark.parametrize(("earlier", "exit_code"), [(0, 1), (1, 0)])
+def test_a_validator_of_a_running_program_is_awaited(
+    coord_command, monkeypatch, earlier, exit_code
+):
+    monkeypatch.setattr(commands, "REJECTION_WAIT_S", 5 if exit_code else 0.05)
+    declare(coord_command)
+    cluster = coord_command.cluster
+
+    def reject() -> None:
+        (kv,) = cluster.store.read(ops.get("config/search/window")).kvs
+        report = setting_rejections.PREFIX + kv.key + b"\0a"
+        cluster.write(ops.put(report, str(kv.mod_revision - earlier)))
+
+    coord_command.is_ended = False
+    coord_command.steps.append(reject)
+    result = coord_command("config", "set", "search", "window", '{"hours": 25}')
+    assert result.exit_code == exit_code
+    assert ("coord config undo search window" in result.stderr) == bool(exit_code)
+    assert "window: rejected by 1 program" in coord_command("config", "get", "search").stderr
+
+
+def test_describe_lists_types_and_harmless_defaults(coord_command: Any) -> None:
+    declare(coord_command)
+    coord_command("config", "set", "search", "ranking", '{"title": 3}')
+    rows = json.loads(coord_command("config", "describe", "search", "-w", "json").stdout)
+    assert [(row["name"], row["value"], row["types"], row["defaults"]) for row in rows[:3]] == [
+        ("open", None, ["bool"], ["true"]),
+        ("ranking", {"title": 3}, ["{title: float}"], []),
+        ("token", None, ["str"], []),
+    ]
+    assert "(default)" in coord_command("config", "describe", "search").stdout
