@@ -24,12 +24,12 @@ class LoopWatch:
     """The probes of one child; logs each blockage once.
 
     Attributes:
-        blocker: what blocks the loop, for people; "" if nothing does.
+        blocked_reason: what blocks the loop, for people; "" if nothing does.
         blocker: the job that blocks it, if that is known.
     """
 
     def __init__(self) -> None:
-        self.blocker = ""
+        self.blocked_reason = ""
         self.blocker: HeldJob | None = None
         self._due_s = 0.0
         self._unanswered = 0
@@ -45,7 +45,7 @@ class LoopWatch:
         if self._unanswered != SILENT_PROBES:
             return LoopAction.WAIT
         names = ", ".join(sorted({held.job.name for held in jobs}))
-        self.blocker = f"a job ({names}) holds the interpreter lock; the log has the stacks"
+        self.blocked_reason = f"a job ({names}) holds the interpreter lock; the log has the stacks"
         log.warning("a job holds the interpreter lock; stacks follow", names=names)
         return LoopAction.DUMP_STACKS
 
@@ -55,8 +55,8 @@ class LoopWatch:
         self.blocker = held
         culprit = f"job {held.job.name} ({held.id})" if held else "a task"
         prefix = f"{culprit} blocks the event loop"
-        if line and not self.blocker.startswith(prefix):
+        if line and not self.blocked_reason.startswith(prefix):
             log_fields = {"job": str(held.id), "name": held.job.name} if held else {}
             hint = "await asyncio.to_thread(...), or declare the job without async"
             log.warning("the event loop is blocked", **log_fields, at=line, hint=hint)
-        self.blocker = f"{prefix} at {line}" if line else ""
+        self.blocked_reason = f"{prefix} at {line}" if line else ""

@@ -324,4 +324,4 @@ def _is_stuck(child: ChildProcess, jobs_to_kill: Sequence[HeldJob]) -> bool:
     if blocker is not None and blocker not in jobs_to_kill:
         # Mere leftover work is no reason to repeat jobs because one of them blocks for a moment.
         return not all(held.stop.lingering for held in jobs_to_kill)
-    return bool(child.loop_watch.blocker)
+    return bool(child.loop_watch.blocked_reason)
