@@ -40,8 +40,8 @@ from coord.workers.jobs.job import rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.operations import fan_outs
-from coord.workers.jobs.operations.corrections import CorrectedKeys
 from coord.workers.jobs.operations.fan_outs import PagedJob
+from coord.workers.jobs.operations.unsent_jobs import UnsentKeys
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.quota import Usage, quotas_over
 from coord.workers.steward.chore import Tenure
@@ -105,7 +105,7 @@ class _Release:
         self._family = self._keys.family_in(key)
         self._stops = self._keys.stop(self._family or "/")
         self._continuation = self._keys.resume(self._family, "stopped")
-        self._corrected_keys = CorrectedKeys(tenure.job_space)
+        self._unsent_keys = UnsentKeys(tenure.job_space)
         self._page: tuple[bytes, list[bytes]] = (b"", [])
         self._window = deque[tuple[str, bytes, int]]()
         """The queue, the common prefix of the items, and the size of the last batches."""
@@ -161,7 +161,7 @@ class _Release:
         if not (count := await self._count_fitting(remaining_jobs)):
             return False
         new_jobs = [_prepare(paged, continued) for paged in remaining_jobs[:count]]
-        new_jobs = [each for each in new_jobs if await self._corrected_keys.admits(each.job)]
+        new_jobs = [each for each in new_jobs if await self._unsent_keys.admits(each.job)]
         now_unix_ms = self._timer.now_unix_ms()
         omitted = count - len(new_jobs)
         new_jobs, extra_ops = self._add_to_stages(self._places, fan_out.group, new_jobs)

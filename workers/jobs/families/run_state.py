@@ -101,7 +101,7 @@ async def judge_run(space: Space, run: str, stored: RunOutcome) -> tuple[RunOutc
     dead, failed, stopped, background = (count.count for count in counts)
     total = sum(msgspec.json.decode(kv.value, type=Added).jobs for kv in added.kvs)
     now_unix_ms = space.timer.now_unix_ms()
-    if added.kvs and not total:  # see `operations.corrections`
+    if added.kvs and not total:  # see `operations.unsent_jobs`
         return RunOutcome("failed", now_unix_ms, _NO_MATCH), revision
     if (missing := dead + failed + stopped + in_pages - background) <= 0:
         ended_unix_ms = max(stored._job_ended_unix_ms, await _read_last_end(space, run))

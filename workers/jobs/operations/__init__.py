@@ -2,7 +2,7 @@
 
 enqueue, debounce, spawns  create jobs, or join one that waits
 fan_outs                   stores and enqueues spawned jobs that are too many for one transaction
-corrections                finds the recipients that a stopped run has missed
+unsent_jobs                finds the recipients that a stopped run has missed
 bulk_enqueue, bulk_cancel  create and cancel many jobs in few transactions
 collisions                 whether a call really duplicates the job that holds its unique key
 older_keys                 finds jobs whose unique key an earlier release made differently

@@ -16,7 +16,7 @@ from coord.workers.jobs.families.membership import run_key
 from coord.workers.jobs.families.stops import count_resumable, resume
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.operations.corrections import iter_unsent_jobs
+from coord.workers.jobs.operations.unsent_jobs import iter_unsent_jobs
 from coord.workers.jobs.run_info import Correction, has_per_run_key, key_header_of
 from coord.workers.schedules.scheduler.intervals import FAILED
 from coord.workers.schedules.scheduler.runs import RunRecord, read_outcomes

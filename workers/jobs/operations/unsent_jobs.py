@@ -1,8 +1,8 @@
-"""A correction: a run that repeats the job of a stopped run for the recipients that it missed.
+"""Finds the recipients that a stopped run has missed, for the run that `correct_run` starts.
 
-The correction hashes its `per_run` unique keys as the stopped run did, so equal keys mean the same
-recipient. Its job always spawns a fan-out. From that, the steward enqueues only the jobs that have
-the key of a stopped or failed job. It cannot exclude the successes, which leave no record.
+That *resending run* hashes its `per_run` unique keys as the stopped run did, so equal keys mean the
+same recipient. Its job always spawns a fan-out. From that, the steward enqueues only the jobs that
+have the key of a stopped or failed job. It cannot exclude the successes, which leave no record.
 """
 
 import asyncio
@@ -35,9 +35,9 @@ async def iter_unsent_jobs(job_space: JobSpace, family: str) -> AsyncGenerator[J
                     yield job
     for kv in (await client.get(keys.fan_outs(family), prefix=True)).kvs:
         fan_out = decode_fan_out(kv.value)
-        corrected_keys = CorrectedKeys(job_space)  # the pages of a correction have all recipients
+        unsent_keys = UnsentKeys(job_space)  # the pages of a resending run have all recipients
         async for job in _iter_paged_jobs(job_space, fan_out):
-            if await corrected_keys.admits(job):
+            if await unsent_keys.admits(job):
                 yield job
 
 
@@ -56,8 +56,8 @@ async def _iter_paged_jobs(job_space: JobSpace, fan_out: FanOut) -> AsyncGenerat
         first_batch = 0
 
 
-class CorrectedKeys:
-    """Selects the jobs of one fan-out that may be enqueued: all, unless it is a correction's."""
+class UnsentKeys:
+    """Selects the jobs of one fan-out that may be enqueued: all, except in a resending run."""
 
     def __init__(self, job_space: JobSpace) -> None:
         self._job_space = job_space
