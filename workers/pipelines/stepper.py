@@ -337,7 +337,7 @@ class Stepper:
         if source and await is_mixed(job_space.client, job_space.places, pipeline, source):
             stage_run = msgspec.structs.replace(stage_run, cursor=Cursor(BY_NUMBER))
         pages = StagePages.of(job_space, pipeline, spec, run, name)
-        decide, last_ops = await self._notes.prepare(pages, spec, run, facts.signals)
+        notes = await self._notes.prepare(pages, spec, run, facts.signals)
         now_unix_ms = job_space.timer.now_unix_ms()
         batch = await next_jobs(
             pages=pages,
@@ -347,10 +347,10 @@ class Stepper:
             tags=run.tags,
             info=info,
             beside=other_batches,
-            decide=decide,
+            decide=notes.decide,
         )
         is_last = batch.stage.state is not StageState.OPEN
-        return evolve(batch, steps=(*batch.steps, *last_ops)) if is_last else batch
+        return evolve(batch, steps=(*batch.steps, *notes.last_ops)) if is_last else batch
 
     async def _commit_batches(
         self, snapshot: _Snapshot, run: Run, batches: Mapping[str, Batch]
