@@ -24,8 +24,8 @@ from coord.workers.jobs.run_info import RunInfo, record_outcome
 from coord.workers.pipelines.added_periods import add_missing_period
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.data_versions import find_unchanged_stage
-from coord.workers.pipelines.gating.missing_sources import check_sources, update_record
 from coord.workers.pipelines.gating.run_gates import build_trim_openings_op
+from coord.workers.pipelines.gating.source_check import check_sources, update_record
 from coord.workers.pipelines.gating.stage_observation import StageObservation
 from coord.workers.pipelines.job_notes import JobNotes
 from coord.workers.pipelines.keys import PipelinePlaces, start_revision

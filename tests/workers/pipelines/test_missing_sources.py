@@ -10,7 +10,7 @@ from coord.workers import AnyOf, PipelineBuilder, RunTime, all_done
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.pipelines import stepper
-from coord.workers.pipelines.gating import missing_sources
+from coord.workers.pipelines.gating import expected_sources, source_check
 from coord.workers.pipelines.gating.missing_sources import (
     MissingInput,
     Names,
@@ -38,7 +38,7 @@ def scan(sales):
 
 
 def test_a_timeout_names_the_source_on_every_night(sales, monkeypatch):
-    monkeypatch.setattr(missing_sources, "WINDOWS_SEARCHED", 1)
+    monkeypatch.setattr(expected_sources, "WINDOWS_SEARCHED", 1)
     night(sales, 1, north=1, south=1)
     for day in (2, 3, 4):
         night(sales, day, north=1)
@@ -76,7 +76,7 @@ def test_a_source_that_succeeds_while_the_gate_opens_is_not_missing(sales, monke
     finished = []
 
     async def check_and_finish_the_upload(job_space, *args):
-        check = await missing_sources.check_sources(job_space, *args)
+        check = await source_check.check_sources(job_space, *args)
         client, keys = job_space.client, job_space.places.queue("uploads")
         lease = (await client.grant(ttl=60)).lease
         # This claim ignores the pause, so the kit's worker cannot take the job first.

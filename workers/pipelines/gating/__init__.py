@@ -3,7 +3,9 @@
 run_gates            reads the conditions of stages that are outside their pipeline
 stage_observation    the result of that read, and what to store when the wait ends
 stage_partitions     reports a stage's partitions, and finds those that arrived too late
-missing_sources      finds and records the sources that a run lacks
+source_check         finds the sources that a run lacks
+expected_sources     estimates from earlier runs which sources a run should have
+missing_sources      the record of the sources that a run lacked
 incomplete_upstream  describes the data that upstream runs lack
 approvals            ties an approval to the results that were approved
 approve              checks and stores an approval or a rejection

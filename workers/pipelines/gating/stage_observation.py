@@ -24,7 +24,7 @@ class StageObservation(Observation):
         tallies: those partitions, by queue.
         closed_by_dead_job: the conditions that a dead job without a partition makes false.
         was_accepted: whether the stage has opened for the same scheduled time before.
-        missing_text: the sources to name if the gate times out; see `missing_sources`.
+        missing_text: the sources to name if the gate times out; see `source_check`.
     """
 
     opening: PendingTxn = EMPTY_TXN

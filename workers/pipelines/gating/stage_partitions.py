@@ -29,11 +29,8 @@ from coord.workers.gates.run_reads import read_schedule_as
 from coord.workers.gates.windows import read_opening
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys, PartitionState
-from coord.workers.pipelines.gating.missing_sources import (
-    Names,
-    count_all_sources,
-    read_expected_sources,
-)
+from coord.workers.pipelines.gating.expected_sources import count_all_sources, read_expected_sources
+from coord.workers.pipelines.gating.missing_sources import Names
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline, Stage
 
@@ -44,7 +41,7 @@ class PartitionReport(msgspec.Struct, frozen=True):
     Attributes:
         queue: the name of the queue.
         succeeded, failed, running: the partitions in each state.
-        not_arrived: the sources that earlier runs had and this one lacks; see `missing_sources`.
+        not_arrived: the sources that earlier runs had and this one lacks; see `expected_sources`.
         late: one partition that succeeded after the stage opened; "" if there is none.
         has_expired: whether old records were deleted, so that the lists may be incomplete.
         was_missing_before: whether the previous run also lacked one of `not_arrived`.
