@@ -112,13 +112,15 @@ class Scheduler:
         return task
 
     def ended(self, task: FlowTask[Any], error: BaseException) -> None:
-        """Remove an ended task. After a bug, suspend the run before other tasks clean up."""
+        """Remove an ended task. If its error halts the run, do so before other tasks clean up."""
         self._tasks.pop(task, None)
         self._activity_count += 1
         self._stirred.set()
         if isinstance(error, Suspended):  # or asyncio logs it as an error that nobody has seen
             task.add_done_callback(asyncio.Task.exception)
         if task.creator is None or isinstance(error, StopIteration) or self._run.is_frozen:
+            return
+        if self._run.resume_retries(error, task.find_handlers):
             return
         suspending_error = self._run.find_suspending_error(error)
         if suspending_error is None or self._run.gives_up:
@@ -149,7 +151,7 @@ class Scheduler:
     @property
     def finishes_steps(self) -> bool:
         """Whether running steps are completed, so that their results and undos are known."""
-        return self._has_failed or bool(self._run.outcome.fault)
+        return self._has_failed or self._run.outcome.finishes_steps
 
     def stir(self, *, is_body: bool = False) -> None:
         """Wake the scheduler's loop; set `is_body` if other tasks may react to the event."""
@@ -264,7 +266,7 @@ class Scheduler:
                 return
             else:
                 await self._wait_or_suspend()
-        while run.outcome.fault and self.working:
+        while run.outcome.finishes_steps and self.working:
             self._stirred.clear()
             await self._stirred.wait()
 

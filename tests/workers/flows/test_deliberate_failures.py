@@ -119,7 +119,13 @@ def test_an_outage_suspends_the_function_until_it_is_over(problem, where):
 
 @pytest.mark.parametrize(
     ("caught", "outcome"),
-    [(Exception, "shipped"), (StepFailed, "shipped"), (None, "shipped"), (OSError, "cancelled")],
+    [
+        (Exception, "shipped"),
+        (StepFailed, "shipped"),
+        (None, "shipped"),
+        (OSError, "shipped"),
+        (ConnectionError, "cancelled"),
+    ],
 )
 def test_only_a_clause_that_names_an_outage_shortens_the_retries(caught, outcome):
     app = App()
@@ -161,18 +167,19 @@ def test_a_recorded_outage_undoes_nothing(problem, where):
 
 
 @pytest.mark.parametrize(
-    ("problem", "where"),
+    ("problem", "where", "minutes"),
     [
-        *((run_out_of_stock, where) for where in ("step", "body", "reraised")),
-        *((give_up, where) for where in ("step", "body", "child")),
-        (None, "wait"),
+        *((run_out_of_stock, where, 361) for where in ("step", "reraised")),
+        (run_out_of_stock, "body", 6),
+        *((give_up, where, 6) for where in ("step", "body", "child")),
+        (None, "wait", 6),
     ],
 )
-def test_a_deliberate_failure_undoes_the_work_promptly(problem, where):
+def test_a_deliberate_failure_undoes_the_work_when_its_retries_end(problem, where, minutes):
     shop = Shop(problem, where)
     with Kit(shop.app, check_flows=False) as kit:
         handle = shop.fulfil.enqueue()
-        kit.advance(minutes=6)
+        kit.advance(minutes=minutes)
         assert handle.status().state is State.DEAD
     assert shop.ledger == ["charged", "refunded"]
 

@@ -110,6 +110,6 @@ def test_the_rest_of_a_group_undoes_the_function():
 
     with Kit(app, check_failures=False) as kit:
         handle = buy.enqueue()
-        kit.advance(minutes=6)
+        kit.advance(minutes=361)
         assert "failed: Expired" in handle.wait().cause
     assert ledger == ["declined", "refunded"]

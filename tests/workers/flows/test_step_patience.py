@@ -111,11 +111,11 @@ class Order:
 @pytest.mark.parametrize(
     ("body", "make_error", "minutes", "ledger"),
     [
-        (uncaught, Declined, 5, ["refunded"]),
+        (uncaught, Declined, 360, ["refunded"]),
         (uncaught, lambda: caused_by(KeyError("sofa")), 360, ["refunded"]),
         (uncaught, lambda: caused_by(URLError("503")), 360, []),
         (uncaught, lambda: caused_by(TimeoutError()), 360, []),
-        (falls_back, FileNotFoundError, 5, ["fallback"]),
+        (falls_back, FileNotFoundError, 360, ["fallback"]),
         (falls_back, ConnectionError, 360, ["fallback"]),
         (falls_back, NameError, 0, []),
         (reraises, ConnectionError, 360, []),
@@ -124,9 +124,7 @@ class Order:
         (single_attempt, TimeoutError, 0, []),
     ],
 )
-def test_the_answer_to_an_error_decides_how_long_a_step_is_retried(
-    body, make_error, minutes, ledger
-):
+def test_what_follows_the_last_attempt_of_a_step(body, make_error, minutes, ledger):
     order = Order(body, make_error)
     with order.kit as kit:
         handle = order.fulfil.enqueue()
@@ -230,16 +228,16 @@ async def in_gather(flow, ship):
 
 @pytest.mark.parametrize("start", [in_task_group, in_gather])
 @pytest.mark.parametrize(
-    ("error", "has_fallback", "expected"),
+    ("error", "has_fallback", "minutes", "expected"),
     [
-        (FileNotFoundError, True, ["fallback"]),
-        (FileNotFoundError, False, ["shipped"]),
-        (ConnectionError, True, ["shipped"]),
-        (NameError, True, ["shipped"]),
+        (FileNotFoundError, True, 361, ["fallback"]),
+        (FileNotFoundError, False, 361, ["shipped"]),
+        (ConnectionError, True, 20, ["shipped"]),
+        (NameError, True, 20, ["shipped"]),
     ],
 )
 def test_a_broad_clause_catches_the_failed_step_of_another_task(
-    start, error, has_fallback, expected
+    start, error, has_fallback, minutes, expected
 ):
     app = App()
     ledger = []
@@ -268,7 +266,7 @@ def test_a_broad_clause_catches_the_failed_step_of_another_task(
 
     with Kit(app, check_flows=False, check_failures=False) as kit:
         handle = fulfil.enqueue()
-        kit.advance(minutes=20)
+        kit.advance(minutes=minutes)
         is_broken = False
         kit.advance(hours=1)
         assert (handle.status().state, ledger) == (State.DONE, expected)

@@ -72,8 +72,7 @@ class Patches:
         call.name = task_calls.name(call.label)
         run.trail.reach(call.name)
         run.matcher.reach(call.name)
-        if (handled := sys.exception()) is not None:
-            run.trail.note_cleanup(handled, call)
+        run.trail.note_call(call, sys.exception())
         return call
 
     def _get_or_create_marker(self, task_calls: TaskCalls, call: Call) -> Record:

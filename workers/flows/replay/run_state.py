@@ -22,6 +22,7 @@ from coord.workers.errors import JobFailed, UnknownJob
 from coord.workers.flows.errors import Suspended
 from coord.workers.flows.messages import Sleep
 from coord.workers.flows.replay.calls import Call
+from coord.workers.flows.replay.early_errors import EarlyErrors
 from coord.workers.flows.replay.failures import chain
 from coord.workers.functions.context import Retry, Snooze, Suspension
 from coord.workers.jobs.job import JobId
@@ -40,6 +41,7 @@ class Outcome:
         wake_on: the events that wake the job.
         fault: why the run waits for a fix; "" if it does not.
         is_outage: whether that fault is an error which is no bug, such as a failed connection.
+        is_restarting: whether the run ends only so that the next one replays the function.
         is_handing_over: whether the job is left to another worker as soon as all its tasks wait.
     """
 
@@ -48,7 +50,13 @@ class Outcome:
         self.wake_on: Sleep | None = None
         self.fault = ""
         self.is_outage = False
+        self.is_restarting = False
         self.is_handing_over = False
+
+    @property
+    def finishes_steps(self) -> bool:
+        """Whether the run has halted for one task, so that the steps of the others may finish."""
+        return bool(self.fault) or self.is_restarting
 
     def decide(self, halt: BaseException) -> None:
         """Halt the run, unless it has already halted."""
@@ -92,6 +100,10 @@ class Outcome:
     def note_outage(self) -> None:
         """Note that the fault is not in the function's code."""
         self.is_outage = True
+
+    def note_restart(self) -> None:
+        """Note that the run ends only so that the next one replays the function."""
+        self.is_restarting = True
 
     def hand_over(self) -> None:
         """Leave the job to another worker instead of sleeping."""
@@ -174,10 +186,12 @@ class Trail:
 
     Attributes:
         reached: the names of the records that the function has reached.
+        early_errors: the errors that it has got before the retries of their steps had ended.
     """
 
     def __init__(self) -> None:
         self.reached: set[str] = set()
+        self.early_errors = EarlyErrors()
         self._cleanups: list[tuple[BaseException, Call]] = []
         self._errors: dict[object, tuple[object, tuple[str, ...]]] = {}
         """By the identity of an error, or by a failed job: that object, and its records."""
@@ -186,9 +200,11 @@ class Trail:
         """Note that the function has reached a record."""
         self.reached.add(name)
 
-    def note_cleanup(self, handled: BaseException, call: Call) -> None:
-        """Note a call that was made while an exception was being handled."""
-        self._cleanups.append((handled, call))
+    def note_call(self, call: Call, handled: BaseException | None) -> None:
+        """Note a call, and the exception that was being handled when it was made."""
+        self.early_errors.note_call(call.name)
+        if handled is not None:
+            self._cleanups.append((handled, call))
 
     def cleanups_after(self, error: BaseException | None, link: str) -> list[Call]:
         """Return the calls made while handling a cancellation, `error`, or an error that led to it.
@@ -223,6 +239,7 @@ class Trail:
         self.reached.intersection_update(remaining_names)
         self._errors.clear()
         self._cleanups.clear()
+        self.early_errors.clear()
 
 
 class Work:

@@ -135,7 +135,7 @@ class StepCalls:
             run.journal.amend(call.name, record)
         if record.status is Status.DONE:
             return None if call.kind is Kind.UNDO else run.value(call, record, kind, step.function)
-        # The step has failed permanently. Rebuild its exception from the record.
+        # The step has failed. Rebuild its exception from the record.
         trace = run.values.unseal_text(record.error)
         name = short_name(call.name)
         line = headline(trace)
@@ -151,6 +151,8 @@ class StepCalls:
             error = run.read(call, record, partial(run.values.decode_error, record.types, error))
         for member in leaves(error):  # `except*` raises them in new groups
             run.trail.recorded(member, call.name)
+        if record.has_failed_early:
+            run.trail.early_errors.note_raised(call.name)
         raise run.trail.recorded(error, call.name)
 
 
