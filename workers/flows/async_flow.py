@@ -208,10 +208,15 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         return await self._drive(self._replay.children.enqueue(self._task_calls(), jobs))
 
     async def _endings_recorded_async(
-        self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
+        self,
+        jobs: Sequence[JobId],
+        timeout_s: float | None,
+        *,
+        as_ended: bool = False,
+        raises_failure: bool = False,
     ) -> AsyncIterator[list[IndexedOutcome]]:
         """Wait for jobs without using a slot, and yield their recorded outcomes in batches."""
-        for wait_effects in self._endings(jobs, timeout_s, as_ended):
+        for wait_effects in self._endings(jobs, timeout_s, as_ended, raises_failure):
             yield await self._drive(wait_effects)
 
     # --- running ---

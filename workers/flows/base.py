@@ -620,7 +620,7 @@ class FlowBase[Done, Won](DurableContext):
         return bounded
 
     def _endings(
-        self, jobs: Sequence[JobId], timeout_s: float | None, as_ended: bool
+        self, jobs: Sequence[JobId], timeout_s: float | None, as_ended: bool, raises_failure: bool
     ) -> Iterator[Effects[list[IndexedOutcome]]]:
         """Yield waits until all jobs have ended; they share one time limit."""
         due_unix_ms = 0
@@ -629,6 +629,6 @@ class FlowBase[Done, Won](DurableContext):
             self._now_unix_ms()
             now_unix_ms = self._replay.run.now_unix_ms()
             due_unix_ms = deadlines.after(now_unix_ms, min(timeout_s, TIME_MS_MAX // 1000))
-        awaited = AwaitedJobs(dict(enumerate(jobs)), due_unix_ms, as_ended)
+        awaited = AwaitedJobs(dict(enumerate(jobs)), due_unix_ms, as_ended, raises_failure)
         while awaited.unfinished:
             yield self._replay.children.endings(self._task_calls(), awaited)

@@ -201,10 +201,15 @@ class Flow(FlowBase[None, Winner]):
         return self._call(self._replay.children.enqueue(self._task_calls(), jobs))
 
     def _endings_recorded(
-        self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
+        self,
+        jobs: Sequence[JobId],
+        timeout_s: float | None,
+        *,
+        as_ended: bool = False,
+        raises_failure: bool = False,
     ) -> Iterator[list[IndexedOutcome]]:
         """Wait for jobs without using a slot, and yield their recorded outcomes in batches."""
-        return map(self._call, self._endings(jobs, timeout_s, as_ended))
+        return map(self._call, self._endings(jobs, timeout_s, as_ended, raises_failure))
 
     # --- running ---
 

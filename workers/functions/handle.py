@@ -147,11 +147,16 @@ class AsyncJobHandle[R]:
             UnknownJob: the job does not exist, or its result has expired.
             NotKept: this job does not store its outcome.
         """
-        timeout_s = to_seconds("timeout", timeout)
+        return await self._wait_for_outcome(to_seconds("timeout", timeout), raises_failure=False)
+
+    async def _wait_for_outcome(
+        self, timeout_s: float | None, *, raises_failure: bool
+    ) -> JobOutcome:
         if (body := body_here.get()) is not None:
-            return _get_single_outcome(
-                [batch async for batch in body._endings_recorded_async([self.id], timeout_s)]
+            batches = body._endings_recorded_async(
+                [self.id], timeout_s, raises_failure=raises_failure
             )
+            return _get_single_outcome([batch async for batch in batches])
         store = await self._get_store()
         with waiting_for_jobs(), report_wait(str(self.id), timeout_s):
             try:
@@ -179,7 +184,7 @@ class AsyncJobHandle[R]:
             Undecodable, StorageUnavailable: the codecs cannot read the result.
         """
         timeout_s = to_seconds("timeout", timeout)
-        outcome = await self.wait(timeout_s)
+        outcome = await self._wait_for_outcome(timeout_s, raises_failure=True)
         noted = await run_without_blocking(
             self.codecs, partial(decode_noted_result, self.id, outcome, self.codecs)
         )
@@ -499,8 +504,12 @@ class JobHandle[R]:
         """
         timeout_s = to_seconds("timeout", timeout)
         self._refuse_to_block_loop("wait")
+        return self._wait_for_outcome(timeout_s, raises_failure=False)
+
+    def _wait_for_outcome(self, timeout_s: float | None, *, raises_failure: bool) -> JobOutcome:
         if (body := body_here.get()) is not None:
-            return _get_single_outcome(list(body._endings_recorded([self.id], timeout_s)))
+            batches = body._endings_recorded([self.id], timeout_s, raises_failure=raises_failure)
+            return _get_single_outcome(list(batches))
         outcome: JobOutcome = self._wait(self._handle.wait(timeout_s))
         return outcome
 
@@ -521,7 +530,8 @@ class JobHandle[R]:
         """
         timeout_s = to_seconds("timeout", timeout)
         self._refuse_to_block_loop("result")
-        result: R = result_of(self.id, self.wait(timeout_s), self.returns, self.codecs)
+        outcome = self._wait_for_outcome(timeout_s, raises_failure=True)
+        result: R = result_of(self.id, outcome, self.returns, self.codecs)
         return result
 
     def cancel(self, reason: str = "", *, now: bool = False) -> State:

@@ -23,14 +23,14 @@ from coord.workers.flows.records import Record, Status
 NAMED_ERROR_AFTER_MS = 300_000
 
 
-def last_attempt_unix_ms(record: Record, deadline_unix_ms: int) -> int:
-    """Return when a failing step must have made its last attempt before a `total_limit`."""
-    return deadline_unix_ms - (deadline_unix_ms - record.failing_since_unix_ms) // 10
+def last_attempt_unix_ms(since_unix_ms: int, deadline_unix_ms: int) -> int:
+    """Return when retries must end, to leave a tenth of the time until a `total_limit`."""
+    return deadline_unix_ms - (deadline_unix_ms - since_unix_ms) // 10
 
 
 def is_out_of_time(record: Record, deadline_unix_ms: int) -> bool:
     """Tell whether a step's next attempt would leave no time to react before a `total_limit`."""
-    last_unix_ms = last_attempt_unix_ms(record, deadline_unix_ms)
+    last_unix_ms = last_attempt_unix_ms(record.failing_since_unix_ms, deadline_unix_ms)
     return deadline_unix_ms > 0 and record.due_unix_ms >= last_unix_ms
 
 

@@ -141,7 +141,8 @@ class First:
             else:
                 signals = tuple(signal.name for signal in choices.signals.values())
                 jobs = tuple((str(handle.id),) for handle in choices.jobs.values())
-                yield from run.wait(Wait(record.due_unix_ms, signals, jobs))
+                wait = Wait(record.due_unix_ms, signals, jobs)
+                yield from self._children.wait(record, wait, raises_failure=True)
         return record
 
     def _find_earliest_event(
