@@ -210,10 +210,12 @@ def test_the_retries_continue_if_the_error_escapes(body, afterwards, has_undo):
 
 
 def test_an_error_that_always_escapes_gets_six_hours_and_the_usual_attempts():
+    with Shop(uncaught) as plain:
+        plain.after(hours=7)
     with Shop(through_a_helper) as shop:
         assert shop.after(minutes=359) == (State.LATER, [])
         assert shop.after(minutes=2) == (State.DEAD, [])
-        assert shop.attempts <= 19
+        assert shop.attempts <= plain.attempts + 1
 
 
 @pytest.mark.parametrize(("is_raised", "ledger"), [(True, ["shipped"]), (False, ["fallback"])])
