@@ -18,11 +18,11 @@ Deciding which job may start:
   demand          estimates how many jobs a rate would admit with more workers
 
 Admitting jobs:
-  chore, mirror      the steward's loop, and its copy of the keys
-  work_queue         which limits that loop checks next, and when
-  fair_turns         keeps ready jobs under a fair limit from being overtaken
-  permits, handover  workers pass slots on without the steward
-  revoker            parks admitted jobs again that cannot start
-  orphans            removes finished jobs from the waiting lines of order keys
-  superseded_retries ends the retry delay of a job that a newer one supersedes
+  chore, mirror       the steward's loop, and its copy of the keys
+  work_queue          which limits that loop checks next, and when
+  fair_turns          keeps ready jobs under a fair limit from being overtaken
+  permits, handover   workers pass slots on without the steward
+  revoker             parks admitted jobs again that cannot start
+  orphans             removes finished jobs from the waiting lines of order keys
+  superseded_retries  ends the retry delay of a job that a newer one supersedes
 """
