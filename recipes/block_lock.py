@@ -19,10 +19,12 @@ from coord.client.retrying import until_answered
 from coord.client.session import Session
 from coord.errors import CoordError, MaybeDone, Misuse, Unavailable
 from coord.process import forks as process
+from coord.process.user import process_name
 from coord.protocol.requests import Compare
 from coord.recipes.errors import NotHolder, SessionLost, session_lost
 from coord.recipes.lock import Lock
 from coord.recipes.parts.hold import Hold
+from coord.recipes.parts.line import line_of
 from coord.recipes.parts.waits import check_wait, within
 
 CONFIRM_S = 1.0  # how long the end of a block waits for the cluster
@@ -77,7 +79,9 @@ class _BlockLock:
         self, client: Client, name: Text, timeout: Duration | None, ttl: Duration, value: Text
     ) -> None:
         self._client = client
-        self._lock = Lock(client, name, value)
+        self._name = name
+        self._value = ops.text_bytes(value)
+        line_of(name)  # refuses an invalid name now, not on entry
         self._identity = (client, ops.key_bytes(name))
         self._timeout_ms = to_ms("timeout", timeout)
         check_wait(self._timeout_ms)
@@ -120,12 +124,12 @@ class _BlockLock:
         return await within(self._timeout_ms, self._wait_in_line(owner))
 
     async def _wait_in_line(self, owner: _Owner) -> Block:
+        # Named only now, because this object may have been created before a fork.
+        lock = Lock(self._client, self._name, self._value or process_name())
         while True:
             session = await self._client.session(ttl=self._ttl_ms / 1000)
             try:
-                hold = await self._lock.acquire(
-                    session, timeout=0 if self._timeout_ms == 0 else None
-                )
+                hold = await lock.acquire(session, timeout=0 if self._timeout_ms == 0 else None)
                 return Block(self._identity, owner, hold, session)
             except SessionLost:
                 self._free(session)  # and wait again, at the end of the line

@@ -450,7 +450,7 @@ class Client(NodeCalls):
             name: the name of the lock.
             timeout: the maximum wait. None waits indefinitely; 0 takes the lock only if it is free.
             ttl: how long the lock stays held after this process dies or loses its connection.
-            value: identifies the holder to other clients.
+            value: identifies the holder to other clients; by default, HOST-PID.
 
         Raises:
             StillHeld: on entry, if the lock did not become free before the timeout.

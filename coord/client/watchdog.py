@@ -210,7 +210,7 @@ class Watchdog:
         warn: Callable[[], None] = partial(
             log.warning,
             "the event loop has been blocked for %.1f s%s; another thread renews its sessions, for"
-            " at most their blocked_ms_max",
+            " at most their max_blocked",
             late_ms / 1000.0,
             self._place,
         )

@@ -1,7 +1,8 @@
-"""The name recorded with an edit that nobody signed."""
+"""Default names: of the person who makes an edit, and of the process that holds something."""
 
 import functools
 import getpass
+import os
 import socket
 from contextvars import ContextVar
 
@@ -17,3 +18,8 @@ def this_person() -> str:
     except OSError, KeyError:  # no entry for this user id
         user = "?"
     return f"{user}@{socket.gethostname()}"
+
+
+def process_name() -> str:
+    """Return the machine and the ID of this process: HOST-PID."""
+    return f"{socket.gethostname()}-{os.getpid()}"

@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 import os
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -138,3 +139,10 @@ def test_jobs_exclude_each_other(client: Client, endpoints: str, tmp_path: Path)
     finally:
         stop(worker)
     assert client.get("jobs-counted").kvs[0].value == b"x" * 30
+
+
+def test_the_holder_is_named_after_its_process_by_default(client: Client) -> None:
+    for value, shown in ("", f"{socket.gethostname()}-{os.getpid()}"), ("ann", "ann"):
+        with client.lock("named", value=value):
+            (holder,) = blocking.Lock(client, "named").contenders()
+            assert holder.value.decode() == shown
