@@ -238,6 +238,9 @@ class Claimer:
 
     def read(self, reply: TxnReply) -> ClaimReply:
         """Return the claim's part of a transaction's reply. Store the others in `answers`."""
+        if len(reply.replies) == 1 and isinstance(claim := reply.replies[0], ClaimReply):
+            self.answers = ()
+            return claim
         replies = list(_flat(reply))
         self.answers = tuple(
             op_reply for op_reply in replies if not isinstance(op_reply, ClaimReply)
@@ -314,7 +317,8 @@ class Claimer:
         """Wait until no claim is in progress, as writes of one client may overtake each other."""
         asking = self._asking
         if asking is not None:
-            await asyncio.wait((asking,))
+            if not asking.done():
+                await asyncio.wait((asking,))
             if not asking.cancelled():
                 asking.exception()  # already raised in the task that waited for it, if any
             if self._asking is asking:  # otherwise, the next claim has already started
