@@ -1,10 +1,8 @@
 """Progress timeouts and the default grace period, on the virtual clock."""
 
 import asyncio
-import functools
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -17,8 +15,8 @@ from coord.workers.worker.running.runner import Runner
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
-from simulation.cluster.virtual_loop import VirtualLoop
 from simulation.jobs.schedule_programs import LoopTimer
+from tests.virtual_time import on_virtual_clock
 from tests.waiting import until_async
 
 pytestmark = pytest.mark.quick
@@ -28,19 +26,6 @@ app = App()
 
 async def take(seconds: float) -> None:
     await asyncio.sleep(seconds)
-
-
-def on_virtual_clock(test):
-    @functools.wraps(test)
-    def run(**fixtures):
-        clock = SimpleNamespace(now_s=0.0)
-        with closing(VirtualLoop(lambda: clock.now_s, lambda: None)) as loop:
-            task = loop.create_task(test(**fixtures))
-            while not task.done():
-                clock.now_s += loop.turn() or 0
-            task.result()
-
-    return run
 
 
 @app.job(progress_timeout=5)
