@@ -36,6 +36,7 @@ RECIPES = {
     "Mirror": "mirror",
     "Monitor": "monitor",
     "MultiLock": "multilock",
+    "Partitioner": "partitioner",
     "Presence": "presence",
     "PriorityQueue": "priority_queue",
     "Board": "progress",
@@ -53,6 +54,7 @@ _RETURNED = {
     "Instances": "registry",
     "Leadership": "election",
     "MultiHold": "multilock",
+    "QueueGate": "gates.queue_gate",
     "Transaction": "stm",
     "View": "view",
 }

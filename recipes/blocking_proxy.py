@@ -209,7 +209,13 @@ def _call(portal: Portal, target: Any, name: str, /, *args: Any, **kwargs: Any) 
         result = method(*map(_behind, args), **_all_behind(kwargs))
         return await result if inspect.iscoroutine(result) else result
 
-    return _face(portal, portal.run(call()))
+    try:
+        return _face(portal, portal.run(call()))
+    except BaseException:
+        until_done = getattr(method, "until_done", None)
+        if until_done is not None and portal.alive and not portal.is_running_here:
+            portal.run(until_done(target))
+        raise
 
 
 def _given_faces(portal: Portal, given: Any) -> Any:

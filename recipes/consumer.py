@@ -9,6 +9,7 @@ new lease of the records.
 """
 
 import contextlib
+import hashlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 
@@ -21,14 +22,17 @@ from coord.errors import MaybeDone, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, DeleteRange, GiveBack, SortOrder, Txn, TxnOp
 from coord.recipes.errors import NotHolder, StaleClaim, session_lost
+from coord.recipes.gates.admission import Admission
 from coord.recipes.gates.condition_tree import refuse_namesakes
 from coord.recipes.gates.gate import Gate as ConditionGate
-from coord.recipes.parts.claims import Claimer, Shape
+from coord.recipes.gates.queue_gate import STATE, QueueGate
+from coord.recipes.parts.claims import Claimer
+from coord.recipes.parts.declarations import Declaration, RecipeKind
 from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
 from coord.recipes.parts.idle import IdleLine
-from coord.recipes.parts.interfaces import Batches, Gate, KeptLease, KeyStore, only
+from coord.recipes.parts.interfaces import Gate, KeptLease, KeyStore, only
 from coord.recipes.parts.timer import WallTimer
-from coord.recipes.parts.waits import through_outages
+from coord.recipes.parts.waits import through_outages, while_kept
 from coord.recipes.queue import Claimed, Done, Queue, id_bytes, id_text
 
 _ID_BYTES = 64
@@ -48,42 +52,53 @@ class Marker:
     ours: Callable[[KeyValue], bool]
 
 
+class ConsumerDetails(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a consumer declares besides its queue: the name of its own gate, if it has one."""
+
+    gate: str = ""
+
+
 class Consumer:
     """Takes items for one worker, under its session.
 
     Only one live consumer may use a name at a time. Only one coroutine may take items, but any
-    number may complete them. A consumer takes nothing while its gate is closed. The gate is checked
-    in the same transaction as each claim.
+    number may complete them. A consumer takes nothing while `queue.gate` or its own `gate` is
+    closed. The gates are checked in the same transaction as each claim.
 
     Raises:
-        Misuse: the name is empty, has a slash, or is too long for a key.
+        Misuse: the name is empty, has a slash, or is too long for a key, or `gate` is stored with
+            another queue.
     """
 
     def __init__(
-        self, queue: Queue, session: KeptLease, name: str, gate: Gate | None = None
+        self, queue: Queue, session: KeptLease, name: str, gate: Gate | QueueGate | None = None
     ) -> None:
         refuse_namesakes(gate, "coord.recipes")
         if not name or "/" in name:
             raise Misuse(f"consumer name {name!r} must not be empty or contain a slash")
         ops.key_bytes(queue.held + name.encode() + b"/" + bytes(_ID_BYTES))
+        if isinstance(gate, QueueGate) and gate._prefix != queue.prefix:
+            raise Misuse(f"{gate._text_name} is the gate of another queue; wait for it with Opened")
         self._queue = queue
         self._client: KeyStore = queue.client
         self._session = session
         self.name = name
         self._target = queue.held + name.encode() + b"/"
-        self._gate = gate
         self._records: ExpiryLeases | None = None
         if queue.settings.done_ttl_ms is not None and implements(queue.client, LeaseMaker):
             self._records = ExpiryLeases(queue.client, WallTimer())
         client = queue.client
-        source = queue.ready
-        target = self._target
-        guards = self._guards
-        shape = _Shape(queue, name, gate) if gate or not queue.in_order else None
-        self._claimer = Claimer(client, session, source, target, guards, shape)
+        admission = Admission(client, queue.prefix, gate, lambda: self._claimer.holding)
+        self._admission = admission
+        shape = _Shape(queue, name, admission)
+        self._claimer = Claimer(client, session, queue.ready, self._target, admission.guards, shape)
+        line = _line_of(queue, gate)
         self._idle = IdleLine(
-            client, self._claimer, queue.idle, name.encode(), self._opening, self._arrival
+            client, self._claimer, line, name.encode(), admission.wait, self._arrival
         )
+        own_gate = gate._text_name if isinstance(gate, ConditionGate) else ""
+        details = msgspec.json.encode(ConsumerDetails(own_gate))
+        self._declaration = Declaration(client, RecipeKind.QUEUE, queue.prefix, details)
 
     @property
     def holding(self) -> tuple[Claimed, ...]:
@@ -101,8 +116,9 @@ class Consumer:
         """
 
         async def attempt() -> list[Claimed]:
-            return await self._fit(await self._idle.claim(limit))
+            return await self._fit(await self._wait_and_claim(limit))
 
+        await self._declaration.refresh()
         while True:
             if items := await through_outages(self._session, attempt):
                 return items
@@ -110,16 +126,16 @@ class Consumer:
     async def try_take(self, limit: int = 1) -> list[Claimed]:
         """Take up to `limit` items that are ready now. The list may be empty.
 
-        Items that have used up the queue's `max_attempts` are marked as dead instead.
+        This opens a gate whose condition is met. Items that have used up the queue's `max_attempts`
+        are marked as dead instead.
 
         Raises:
             SessionLost: the session has ended.
         """
         if self._session.lost.is_set():
             raise session_lost(self._session)
-        if isinstance(self._gate, ConditionGate) and not self._gate.knows_items:
-            await self._gate.passed()
-        while kvs := await self._claimer.try_claim(limit):
+        await self._declaration.refresh()
+        while kvs := await self._claim_now(limit):
             if items := await self._fit(kvs):
                 return items
         return []
@@ -258,12 +274,23 @@ class Consumer:
         """Look up all items of this consumer, including claims whose answers were lost."""
         return tuple(self._claimed(kv) for kv in await self._claimer.recover())
 
-    def _guards(self) -> tuple[Compare, ...]:
-        if isinstance(self._gate, ConditionGate) and not self._gate.knows_items:
-            # These guards contradict each other, so nothing is claimed yet. The gate may be open,
-            # but it must first look up the IDs of the items that it wants claimed first.
-            return (ops.exists(self._target), ops.missing(self._target))
-        return () if self._gate is None else (self._gate.guard(),)
+    async def _claim_now(self, limit: int) -> list[KeyValue]:
+        """Claim without waiting. If a gate is in the way, evaluate it and try once more."""
+        kvs = await self._claimer.try_claim(limit)
+        is_gated = not kvs and (self._claimer.shut or self._admission.has_batches)
+        if is_gated and await self._admission.refresh():
+            return await self._claimer.try_claim(limit)
+        return kvs
+
+    async def _wait_and_claim(self, limit: int) -> list[KeyValue]:
+        """Claim, and wait if there is nothing to claim. The list may be empty."""
+        if kvs := await self._claim_now(limit):
+            return kvs
+        if self._admission.is_collecting and not self._claimer.shut:
+            # Not in line, because the first consumer in it waits for this one to complete.
+            await while_kept(self._session, self._arrival())
+            return []
+        return await self._idle.claim(limit, seen_empty=True)
 
     def _claimed(self, kv: KeyValue) -> Claimed:
         item = id_text(kv.key.removeprefix(self._target))
@@ -299,17 +326,17 @@ class Consumer:
     async def _fit(self, kvs: list[KeyValue]) -> list[Claimed]:
         """Return the items that have attempts left, and mark the others as dead."""
         items = [self._claimed(kv) for kv in kvs]
-        runnable = [item for item in items if item.attempt <= self._queue.settings.attempts_max]
+        attempts_max = self._queue.settings.attempts_max
         try:
             for item in items:
-                if item not in runnable:
+                if item.attempt > attempts_max:
                     with contextlib.suppress(StaleClaim):
                         await self.bury(item, "claimed too often without an outcome")
         except BaseException:
             # The caller gets none of them; without this, they stay held until the session ends.
             self._claimer.undo(kvs)
             raise
-        return runnable
+        return [item for item in items if item.attempt <= attempts_max]
 
     async def _end_attempt(self, item: Claimed, cause: str, *steps: TxnOp) -> None:
         """Record why an attempt failed, together with `steps`."""
@@ -319,14 +346,19 @@ class Consumer:
         await self.settle(item, (note, *steps), marker)
 
     async def _arrival(self) -> None:
-        if isinstance(self._gate, Batches):
-            await self._gate.arrival(self._claimer.arrival)
-        else:
-            await self._claimer.arrival()
+        await self._admission.arrival(self._claimer.arrival)
 
-    async def _opening(self) -> None:
-        if self._gate is not None:
-            await self._gate.wait()
+
+def _line_of(queue: Queue, gate: Gate | QueueGate | None) -> bytes:
+    """Return the prefix of a consumer's idle line.
+
+    Only the first in a line watches, so it must not wait at a gate that the others do not have.
+    """
+    if gate is None:
+        return queue.idle
+    key = queue.prefix + STATE if isinstance(gate, QueueGate) else gate.guard().key
+    # "~" sorts after all places of the plain line, which therefore never wait for these.
+    return queue.idle + b"~" + hashlib.blake2b(key, digest_size=8).hexdigest().encode() + b"/"
 
 
 def _ends(step: TxnOp, key: bytes) -> bool:
@@ -354,18 +386,16 @@ def _json(result: object) -> msgspec.Raw:
 
 
 class _Shape:
-    """How a consumer claims: as its gate requires, or else as its queue does."""
+    """How a consumer claims: as its gates require, or else as its queue does."""
 
-    def __init__(self, queue: Queue, name: str, gate: object) -> None:
+    def __init__(self, queue: Queue, name: str, admission: Admission) -> None:
         self._queue = queue
         self._name = name
-        self._gate = gate if isinstance(gate, Shape) else None
+        self._admission = admission
 
     def claiming(self, claim: Claim) -> TxnOp:
-        step = claim if self._gate is None else self._gate.claiming(claim)
+        step = self._admission.claiming(claim)
         return self._queue.claiming(claim, self._name) if step is claim else step
 
     def empty(self, source: bytes) -> Compare:
-        if self._gate is not None:
-            return self._gate.empty(source)
-        return ops.missing(source, prefix=True)
+        return self._admission.empty(source)

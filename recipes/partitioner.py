@@ -2,140 +2,57 @@
 
 docs/recipes/partitioner.md has the guarantees and caveats.
 
-Cost: a transaction to take an item, and one to give it up. Each member follows all keys with one
-watch, and computes the division itself after each change of items or members. There is no leader.
+Cost: a transaction to take an item, one to give it up, and one for each failed attempt. Each member
+follows all keys with one watch, and computes the division itself after items or members have
+changed. There is no leader.
 
 An item goes to the member that has the highest hash for it and still has capacity; see `divide`. A
-member takes or releases up to 64 items at the same time.
+member takes or releases up to 64 items at the same time. It never waits for the work on one item:
+it cancels the work, and releases the claim when `HeldItem` reports the end.
 """
 
 import asyncio
+import logging
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from attrs import frozen
+import msgspec
 
 from coord.aliases import Duration, to_ms
 from coord.client import ops
+from coord.client.concurrency.callbacks import check_callback, is_async
+from coord.client.concurrency.shield import outlasting
+from coord.client.concurrency.tasks import first_of
 from coord.client.ops import Text
 from coord.client.retrying import keep_running
-from coord.errors import ErrorCode, Misuse, error_from
-from coord.protocol.model import Cause, Event, EventKind, KeyValue
-from coord.protocol.requests import Compare, PutReply, RangeReply
+from coord.errors import CoordError, Refused
+from coord.protocol.model import Cause, Event, KeyValue
+from coord.protocol.requests import PutReply, RangeReply
 from coord.recipes.division import Division
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import Mirror
+from coord.recipes.partitions.held_item import STUCK_S, HeldItem, Work
+from coord.recipes.partitions.held_item import Share as Share
+from coord.recipes.partitions.keys import CLAIMS, ERRORS, ITEMS, MEMBERS, item_key, item_text
+from coord.recipes.partitions.view import PartitionView
 from coord.recipes.parts.background_loop import BackgroundLoop
+from coord.recipes.parts.declarations import Declaration, RecipeKind
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
 from coord.recipes.parts.line import lease_name
+from coord.recipes.parts.threads import calling_thread, cleans_up, in_thread
 from coord.recipes.parts.waits import while_kept
 
-ITEMS = b"items"
-MEMBERS = b"members"
-CLAIMS = b"claims"
 AT_ONCE = 64  # claims requested or given up concurrently
+SICK_S = 30.0  # a member leaves if all its items fail for this long, while others work
+# A division goes through all items. Without a pause in proportion to their number, adding items
+# one by one would take quadratic time.
+DIVISION_PAUSE_S_PER_ITEM = 50e-6
+UNPAUSED_ITEMS_MAX = 200
 
-
-# The division is recomputed when an item or a member comes or goes, once for all changes that
-# arrived together. A changed claim concerns only its own item. So it takes no pass over all items
-# to find what a change requires.
-class PartitionView:
-    """The keys under `prefix`, as known to the member with `lease`. It starts with `keys`."""
-
-    def __init__(
-        self, prefix: bytes, lease: int, division: Division, keys: Iterable[KeyValue]
-    ) -> None:
-        self.items: dict[str, KeyValue] = {}
-        """The existing items."""
-        self.claims: dict[str, KeyValue] = {}
-        """The claims, by item."""
-        self.wanted: frozenset[str] = frozenset()
-        """The items this member should hold, as of the last call of `concerned`."""
-        self._prefix = prefix
-        self._me = item_text(lease_name(lease))
-        self._division = division
-        self._members: dict[str, KeyValue] = {}
-        self._is_divided = False
-        self._concerned: set[str] = set()
-        for kv in keys:
-            self._take(kv, is_there=True)
-
-    def take(self, events: Iterable[Event]) -> None:
-        """Apply changes in their order."""
-        for event in events:
-            self._take(event.kv, is_there=event.kind is EventKind.PUT)
-
-    def concerned(self) -> set[str]:
-        """Return the items whose claim or assignment has changed since the last call."""
-        concerned, self._concerned = self._concerned, set()
-        if not self._is_divided:
-            self._is_divided = True
-            members = {lease: item_text(kv.value) for lease, kv in self._members.items()}
-            wanted = frozenset(self._division.divide(self.items, members).get(self._me, ()))
-            concerned |= wanted ^ self.wanted
-            self.wanted = wanted
-        return concerned
-
-    def _take(self, kv: KeyValue, *, is_there: bool) -> None:
-        place, _, raw = kv.key.removeprefix(self._prefix).partition(b"/")
-        name = item_text(raw)
-        if place == CLAIMS:
-            self._concerned.add(name)
-            _set(self.claims, name, kv, is_there)
-        elif place == MEMBERS:
-            self._is_divided = False
-            _set(self._members, name, kv, is_there)
-        elif place == ITEMS and self._can_take(name):
-            self._is_divided &= is_there and name in self.items
-            _set(self.items, name, kv, is_there)
-
-    def _can_take(self, item: str) -> bool:
-        """Tell whether an item's name is valid. Invalid items are ignored."""
-        try:
-            item_key(self._prefix, CLAIMS, item)
-        except Misuse:
-            return False
-        return True
-
-
-def item_key(prefix: bytes, place: bytes, item: str) -> bytes:
-    """Return an item's key under `place`, which is ITEMS or CLAIMS.
-
-    Raises:
-        Misuse: the item has no name, or one too long for a key.
-    """
-    if not item:
-        raise error_from(ErrorCode.INVALID_OPTION, "the item has no name")
-    return ops.key_bytes(prefix + place + b"/" + item.encode(errors="surrogateescape"))
-
-
-def item_text(raw: bytes) -> str:
-    """Return a part of a key as text. Any bytes are possible; `item_key` converts them back."""
-    return raw.decode(errors="surrogateescape")
-
-
-def _set(known: dict[str, KeyValue], name: str, kv: KeyValue, is_there: bool) -> None:
-    if is_there:
-        known[name] = kv
-    else:
-        known.pop(name, None)
-
-
-@frozen
-class Share:
-    """An item assigned to a member. `token` increases with each new holder."""
-
-    item: str
-    value: bytes
-    key: bytes
-    token: int
-
-    def guard(self) -> Compare:
-        """Return the condition that makes a transaction fail once this hold has ended."""
-        return ops.created(self.key, "==", self.token)
+log = logging.getLogger("coord")
 
 
 class _WorkFailed(Exception):
@@ -144,9 +61,6 @@ class _WorkFailed(Exception):
     def __init__(self, error: BaseException) -> None:
         super().__init__(str(error))
         self.error = error
-
-
-Work = Callable[[Share], Coroutine[Any, Any, None]]
 
 
 class Partitioner:
@@ -163,24 +77,33 @@ class Partitioner:
         self._ttl_ms = ttl_ms
         self._prefix = ops.key_bytes(prefix)
         self._name = name
-        self._held: dict[str, tuple[Share, asyncio.Task[None]]] = {}
+        self._held: dict[str, HeldItem] = {}
         # Claims whose deletion was sent but not answered. It may still take effect at any time.
         self._leaving: set[int] = set()
         # Tokens of own claims that the mirror has not seen yet.
         self._unseen: deque[tuple[int, str]] = deque()
+        # Held items that have failed, recovered or ended since the member last looked.
+        self._changed: set[str] = set()
+        self._failing: set[str] = set()
+        self._last_error: BaseException | None = None
+        self._sick_since_s: float | None = None
         self._division = Division()
+        self._division_due_s = 0.0
         self._background_loop = BackgroundLoop(f"Partitioner of {item_text(self._prefix)!r}")
-        self._failed: asyncio.Future[BaseException] | None = None
+        self._has_changed = asyncio.Event()
+        self._must_stop = asyncio.Event()
+        self._has_left = asyncio.Event()
+        self._has_left.set()
 
     @property
     def held(self) -> Mapping[str, Share]:
         """The items that this member holds, by name."""
-        return {item: share for item, (share, _) in sorted(self._held.items())}
+        return {item: held.share for item, held in sorted(self._held.items()) if not held.has_ended}
 
     async def add(self, item: str, value: Text = b"") -> None:
         """Add an item, or change its value.
 
-        Work that is already running sees the new value only after the item moves to another member.
+        A new value restarts the work on the item, unless that work itself has written it.
 
         Raises:
             Misuse: the item has no name, or one too long for a key.
@@ -193,105 +116,194 @@ class Partitioner:
         """Remove an item. Its work is stopped."""
         await self._client.txn(success=[ops.delete(item_key(self._prefix, ITEMS, item))])
 
-    async def run(self, work: Work) -> None:
-        """Run as a member until cancelled. Keeps retrying during outages and permission errors.
+    def stop(self) -> None:
+        """Make `run` return, after it has stopped the work and given up all items.
+
+        This does not wait. If `run` has not started yet, it will return immediately.
+        """
+        self._must_stop.set()
+
+    async def _until_left(self) -> None:
+        await self._has_left.wait()
+
+    @cleans_up(_until_left)
+    async def run(self, work: Callable[[Share], object]) -> None:
+        """Run as a member until stopped or cancelled. Retries during outages and permission errors.
 
         Args:
-            work: runs as a task for each item held. When the item moves, the task is cancelled and
-                then awaited before another member can start. If it returns, the item remains held.
+            work: called for each item held. A coroutine function runs as a task, which is
+                cancelled when the item moves. With `blocking.Partitioner`, a plain function runs
+                on its own thread, and must return once `share.cancelled` is set. Another member
+                starts only after that. If `work` returns, the item remains held. If it raises, it
+                is called again for that item, after 1 to 60 seconds.
 
         Raises:
-            Exception: any error of `work`; all items are first stopped and given up.
+            Exception: the last error of `work`, if it has failed for 30 seconds on all of this
+                member's items (at least two) while it worked on another member. All items are
+                first stopped and given up.
             Unavailable: the client was closed.
         """
-        self._failed = asyncio.get_running_loop().create_future()
+        check_callback("work", work, may_be_async=True)
+        is_blocking = calling_thread.get() is not None and not is_async(work)
+        call: Any = partial(_call_in_thread, work) if is_blocking else work
+        self._has_changed = asyncio.Event()
+        self._has_left.clear()
         try:
-            await self._background_loop.repeat(partial(self._as_member, work))
+            async with Declaration(self._client, RecipeKind.PARTITIONER, self._prefix):
+                await first_of(self._must_stop.wait(), self._until_stopped(call))
         except _WorkFailed as failed:
             raise failed.error from None
+        finally:
+            self._must_stop = asyncio.Event()
+            self._has_left.set()
+
+    async def _until_stopped(self, work: Work) -> None:
+        try:
+            await self._background_loop.repeat(partial(self._as_member, work))
+        finally:
+            await self._leave(None)
 
     async def _as_member(self, work: Work) -> None:
         """Take part under one session."""
-        with suppress(SessionLost):
-            async with self._client.session(ttl=self._ttl_ms / 1000) as session:
-                self._leaving.clear()
-                # Held items remain held during an outage, until the session ends.
-                joining = partial(self._take_part, session, work)
-                try:
-                    await while_kept(session, keep_running(joining, self._background_loop.fails))
-                finally:
-                    await self._stop(list(self._held))
+        async with self._client.session(ttl=self._ttl_ms / 1000) as session:
+            self._leaving.clear()
+            self._sick_since_s = None
+            # Held items remain held during an outage, until the session ends.
+            joining = partial(self._take_part, session, work)
+            try:
+                await while_kept(session, keep_running(joining, self._background_loop.fails))
+            except SessionLost:
+                # The claims are lost, so work that does not stop need not delay the next session.
+                await self._stop_all()
+            except BaseException:
+                await self._leave(session)
+                raise
 
     async def _take_part(self, session: KeptLease, work: Work) -> None:
         """Join, and return if somebody else deletes this member's key."""
-        me = self._prefix + MEMBERS + b"/" + lease_name(session.lease)
+        me = self._member_key(session)
         with session_ends(session):
             await self._client.put(me, self._name, lease=session.lease)
         async with Mirror(self._client, self._prefix) as mirror:
             view = PartitionView(self._prefix, session.lease, self._division, mirror.keys.values())
-            concerned = {*view.concerned(), *self._held}
-            while True:
-                await self._settle(view, concerned, mirror.revision, session, work)
-                self._background_loop.works()
-                changes = await self._next_changes(mirror)
-                if any(event.cause is Cause.DELETED and event.kv.key == me for event in changes):
-                    return
-                view.take(changes)
-                concerned = view.concerned() | self._seen(mirror.revision)
+            revision = mirror.revision
+            view.divide()
+            self._changed.update(self._held)
+            change = asyncio.ensure_future(mirror.change())
+            try:
+                while True:
+                    await self._settle(
+                        view, self._concerned(view, revision), revision, session, work
+                    )
+                    self._background_loop.works()
+                    self._check_health(view)
+                    await self._next_change(change, view)
+                    if change.done():
+                        if any(_is_deletion(event, me) for event in change.result()):
+                            return
+                        view.take(change.result())
+                        revision = mirror.revision
+                        change = asyncio.ensure_future(mirror.change())
+            finally:
+                change.cancel()
+                await asyncio.gather(change, return_exceptions=True)
 
-    def _seen(self, revision: int) -> set[str]:
-        """Remove and return the items in `_unseen` that were claimed up to `revision`."""
-        seen = set()
+    def _member_key(self, session: KeptLease) -> bytes:
+        return self._prefix + MEMBERS + b"/" + lease_name(session.lease)
+
+    async def _next_change(self, change: asyncio.Future[Any], view: PartitionView) -> None:
+        """Wait for a change of the keys or of a held item, or until a division is due."""
+        now_s = asyncio.get_running_loop().time()
+        timeout_s = None if view.is_divided else max(0.0, self._division_due_s - now_s)
+        own = asyncio.ensure_future(self._has_changed.wait())
+        try:
+            await asyncio.wait(
+                (change, own), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED
+            )
+        finally:
+            own.cancel()
+
+    def _concerned(self, view: PartitionView, revision: int) -> list[str]:
+        """Divide if that is due, and return the items that may need an action."""
+        loop = asyncio.get_running_loop()
+        if not view.is_divided and loop.time() >= self._division_due_s:
+            view.divide()
+            if len(view.items) > UNPAUSED_ITEMS_MAX:
+                self._division_due_s = loop.time() + len(view.items) * DIVISION_PAUSE_S_PER_ITEM
+        concerned = view.concerned() | self._changed
+        self._changed = set()
+        self._has_changed.clear()
         while self._unseen and self._unseen[0][0] <= revision:
-            seen.add(self._unseen.popleft()[1])
-        return seen
+            concerned.add(self._unseen.popleft()[1])
+        return sorted(concerned)
+
+    def _on_change(self, held: HeldItem) -> None:
+        item = held.share.item
+        if held.error is None:
+            self._failing.discard(item)
+        else:
+            self._failing.add(item)
+            self._last_error = held.error
+        self._changed.add(item)
+        self._has_changed.set()
 
     async def _settle(
         self,
         view: PartitionView,
-        concerned: Iterable[str],
+        items: Sequence[str],
         revision: int,
         session: KeptLease,
         work: Work,
     ) -> None:
-        """Stop and start work on the concerned items, according to the keys at `revision`."""
-        items = sorted(concerned)
-        claims = view.claims
-        wanted = view.wanted
-        held = [item for item in items if item in self._held]
-        ours = {item for item in items if item in claims and claims[item].lease == session.lease}
-        # Stop work whose claim was lost, and hand over items that now belong to other members.
-        await self._stop([item for item in held if self._is_taken_away(item, view, revision)])
-        await self._give_up([item for item in held if item in self._held and item not in wanted])
-        # Release our claims that have no work running and are not wanted.
-        strays = [claims[item] for item in sorted(ours.difference(held, wanted))]
-        await _each(lambda kv: self._release(kv.key, kv.create_revision), strays)
-        # Claim the wanted items that no other member holds.
-        free = [
-            item
-            for item in items
-            if item in wanted and item not in self._held and (item not in claims or item in ours)
-        ]
-        await _each(lambda item: self._claim(session, view.items[item], work), free)
+        """Stop and start work on these items, according to the keys at `revision`."""
+        ending: list[tuple[bytes, int]] = []
+        free: list[KeyValue] = []
+        for item in items:
+            held = self._held.get(item)
+            claim = view.claims.get(item)
+            is_ours = claim is not None and claim.lease == session.lease
+            if held is not None:
+                is_lost = _is_taken_away(held.share, claim, revision)
+                if is_lost or not view.wants(item):
+                    held.stop()
+                else:
+                    held.follow(view.items[item])
+                if not held.has_ended:
+                    continue
+                del self._held[item]
+                if not is_lost:
+                    # The deletion concerns the item again, in case it is wanted by then.
+                    ending.append((held.share.key, held.share.token))
+                    self._leaving.add(held.share.token)
+                    continue
+            if view.wants(item) and (claim is None or is_ours):
+                free.append(view.items[item])
+            elif claim is not None and is_ours:
+                ending.append((claim.key, claim.create_revision))
+        await _each(lambda claim: self._release(*claim), ending)
+        await _each(lambda kv: self._claim(session, kv, work), free)
+        reports = [item for item in items if self._needs_report(item, view, session)]
+        await _each(partial(self._report, session), reports)
 
-    def _is_taken_away(self, item: str, view: PartitionView, revision: int) -> bool:
-        """Tell whether the claim of a held item had ended by `revision`."""
-        token = self._held[item][0].token
-        claim = view.claims.get(item)
-        return revision >= token and (claim is None or claim.create_revision != token)
+    def _check_health(self, view: PartitionView) -> None:
+        """Raise _WorkFailed if the work fails only on this member, which suggests a sick machine.
 
-    async def _next_changes(self, mirror: Mirror) -> tuple[Event, ...]:
-        """Wait for changes of the keys, or for work that ends with an error."""
-        assert self._failed is not None
-        change = asyncio.ensure_future(mirror.change())
-        try:
-            await asyncio.wait((change, self._failed), return_when=asyncio.FIRST_COMPLETED)
-            if self._failed.done():
-                raise _WorkFailed(self._failed.result())
-            return change.result()
-        finally:
-            change.cancel()
-            await asyncio.gather(change, return_exceptions=True)
+        If it fails everywhere, leaving would help no item, and every member would leave in turn.
+        """
+        error, self._last_error = self._last_error, None
+        works_elsewhere = len(view.claims) > max(len(view.errors), len(self._held))
+        if not (works_elsewhere and len(self._failing) == len(self._held) > 1):
+            self._sick_since_s = None
+            return
+        now_s = asyncio.get_running_loop().time()
+        if self._sick_since_s is None:
+            self._sick_since_s = now_s
+        if error is not None and now_s - self._sick_since_s >= SICK_S:
+            error.add_note(
+                f"The work has failed on all {len(self._held)} items of the member "
+                f"{self._name!r}, but not on other members, so this member has left."
+            )
+            raise _WorkFailed(error)
 
     async def _claim(self, session: KeptLease, kv: KeyValue, work: Work) -> None:
         item = item_text(kv.key.removeprefix(self._prefix + ITEMS + b"/"))
@@ -315,40 +327,89 @@ class Partitioner:
                 await self._release(key, token)
                 return  # its deletion is a change that wakes this member, which then claims again
         share = Share(item, kv.value, key, token)
-        task = asyncio.create_task(work(share), name=f"item {item}")
-        task.add_done_callback(self._on_work_done)
-        self._held[item] = share, task
+        self._held[item] = HeldItem(share, kv, self._name, work, self._on_change)
         self._unseen.append((token, item))
-
-    def _on_work_done(self, task: asyncio.Future[None]) -> None:
-        """Pass an error of the work to `_next_changes`."""
-        assert self._failed is not None
-        if not task.cancelled() and (error := task.exception()) and not self._failed.done():
-            self._failed.set_result(error)
-
-    async def _give_up(self, items: Sequence[str]) -> None:
-        shares = [self._held[item][0] for item in items]
-        await self._stop(items)
-        await _each(lambda share: self._release(share.key, share.token), shares)
 
     async def _release(self, key: bytes, token: int) -> None:
         self._leaving.add(token)
         await self._client.txn(compare=[ops.created(key, "==", token)], success=[ops.delete(key)])
         self._leaving.discard(token)
 
-    async def _stop(self, items: Iterable[str]) -> None:
-        """Cancel the work on items and wait for its end. Only then are they no longer held."""
-        tasks = {item: self._held[item][1] for item in items}
-        for task in tasks.values():
-            if not task.cancelling():  # cancelling twice would interrupt its cleanup
-                task.cancel()
-        if tasks:
-            await asyncio.wait(tasks.values())
-        for item in tasks:
-            del self._held[item]
-        for task in tasks.values():
-            if not task.cancelled() and (error := task.exception()):
-                raise _WorkFailed(error)
+    def _needs_report(self, item: str, view: PartitionView, session: KeptLease) -> bool:
+        """Tell whether this member's record under errors/ differs from the state of the work."""
+        stored = view.errors.get(item)
+        ours = stored.value if stored is not None and stored.lease == session.lease else b""
+        held = self._held.get(item)
+        return ours != (msgspec.json.encode(held.failure) if held and held.failure else b"")
+
+    async def _report(self, session: KeptLease, item: str) -> None:
+        """Write or delete this member's record of an item's failure."""
+        key = item_key(self._prefix, ERRORS, item)
+        held = self._held.get(item)
+        try:
+            if held is None or held.failure is None:
+                await self._client.txn([ops.leased(key, "==", session.lease)], [ops.delete(key)])
+            else:
+                record = ops.put(key, msgspec.json.encode(held.failure), lease=session.lease)
+                with session_ends(session):
+                    await self._client.txn([held.share.guard()], [record])
+        except Refused as error:  # the failure is in the log, and the other items must continue
+            log.debug("cannot write %r: %s", key, error)
+
+    async def _stop_all(self) -> bool:
+        """Cancel all work. Return whether it has ended, after at most `STUCK_S` seconds."""
+        for held in self._held.values():
+            held.stop()
+        running = {item for item in self._held if not self._has_ended(item)}
+        with suppress(TimeoutError):
+            async with asyncio.timeout(STUCK_S):
+                while running:
+                    await self._has_changed.wait()
+                    self._has_changed.clear()
+                    running -= {item for item in self._changed if self._has_ended(item)}
+                    self._changed.clear()
+        return not running
+
+    async def _leave(self, session: KeptLease | None) -> None:
+        """Stop all work, and wait for its end. The session must last until then."""
+        while not await self._stop_all():
+            if session is not None:
+                await self._hand_over_ended(session)
+        self._held.clear()
+
+    def _has_ended(self, item: str) -> bool:
+        return item not in self._held or self._held[item].has_ended
+
+    async def _hand_over_ended(self, session: KeptLease) -> None:
+        """While some work does not stop, report it, and let other members take the rest."""
+        ended = [self._held.pop(item).share for item in list(self._held) if self._has_ended(item)]
+        with suppress(CoordError):  # they then move when the session ends
+            await self._client.txn(success=[ops.delete(self._member_key(session))])
+            await _each(lambda share: self._release(share.key, share.token), ended)
+            await _each(partial(self._report, session), list(self._held))
+
+
+def _is_deletion(event: Event, key: bytes) -> bool:
+    return event.cause is Cause.DELETED and event.kv.key == key
+
+
+def _is_taken_away(share: Share, claim: KeyValue | None, revision: int) -> bool:
+    """Tell whether a share had ended by `revision`, at which its item had this claim."""
+    return revision >= share.token and (claim is None or claim.create_revision != share.token)
+
+
+async def _call_in_thread(work: Callable[[Share], object], share: Share) -> None:
+    """Call blocking work. If this is cancelled, it still waits until the thread has returned."""
+    outcome = in_thread(partial(work, share))
+    try:
+        result = await outlasting(outcome)
+    except asyncio.CancelledError:
+        share.cancelled.set()
+        if isinstance(result := await outlasting(outcome), Coroutine):
+            result.close()
+        raise
+    if isinstance(result, Awaitable):  # such as a lambda that calls a coroutine function
+        await result
 
 
 async def _each[T](act: Callable[[T], Coroutine[Any, Any, None]], arguments: Sequence[T]) -> None:

@@ -20,7 +20,8 @@ from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.requests import Claim, Compare, Put, PutReply, TxnOp
-from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.interfaces import KeyStore, only
+lazy from coord.recipes.gates.queue_gate import QueueGate
 
 FIRST = b"!"
 """Sorts before all digits."""
@@ -170,6 +171,11 @@ class Queue:
         """The prefix of the wait queue of idle consumers."""
         return self.prefix + b"idle/"
 
+    @property
+    def gate(self) -> QueueGate:
+        """The gate that is stored with this queue. All consumers obey it, once it is set."""
+        return QueueGate(self.client, self.prefix)
+
     def tries(self, item: str) -> bytes:
         """Return the prefix of the causes of an item's failed attempts: tries/ID/ATTEMPT."""
         return self.prefix + b"tries/" + id_bytes(item) + b"/"
@@ -239,3 +245,17 @@ class Queue:
             ],
         )
         return reply.succeeded
+
+    async def discard(self, item: str) -> bool:
+        """Delete a dead item and the causes of its failures. A gate no longer waits for it.
+
+        Returns:
+            False if there is no such dead item; nothing was changed.
+        """
+        key = self.dead + id_bytes(item)
+        kv = only(await self.client.get(key))
+        if kv is None:
+            return False
+        dead = self.unpacked(Claimed(item, key, kv.value, kv.create_revision, kv.claims))
+        steps = [ops.delete(key), ops.delete(self.tries(item), prefix=True), *self.completing(dead)]
+        return (await self.client.txn([dead.guard()], steps)).succeeded

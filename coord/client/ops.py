@@ -14,6 +14,7 @@ from typing import Literal
 import msgspec
 
 from coord.aliases import Duration, milliseconds, refuses_bare_ms
+from coord.client.put_observer import put_observer
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol import limits
 from coord.protocol.requests import (
@@ -158,6 +159,8 @@ def put(
         raise error_from(ErrorCode.LEASE_PROVIDED)
     if claimed_from:
         claimed_from = key_bytes(claimed_from)
+    if (observe := put_observer.get()) is not None:
+        observe(key, value)
     return Put(
         key, value, lease, prev_kv, ignore_value, ignore_lease, sequence, same_sequence,
         claimed_from or b"",

@@ -17,6 +17,8 @@ batch.
 
 from collections.abc import Awaitable, Callable, Sequence
 
+from msgspec.structs import replace
+
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
 from coord.client.ops import Text
@@ -25,12 +27,10 @@ from coord.protocol.requests import Claim, Compare, CompareResult, CompareTarget
 from coord.recipes.errors import NeverOpens
 from coord.recipes.gates.condition_reads import Epoch
 from coord.recipes.gates.conditions import Condition, Size, Time, leaves
-from coord.recipes.gates.gate import Gate, Guards, Opening, text_of
+from coord.recipes.gates.gate import NEVER, Gate, Guards, Opening, text_of
 from coord.recipes.gates.records import Declared, decoded
 from coord.recipes.parts.timer import Timer
 from coord.recipes.queue import Queue
-
-NEVER = -1  # no key has this revision
 
 
 class BatchGate(Gate):
@@ -105,8 +105,17 @@ class BatchGate(Gate):
         await first_of(within(), self.wait())
 
     def _declaration(self) -> Declared:
-        declared = super()._declaration()
-        return Declared(declared.condition, declared.since_unix_ms, text_of(self._queue.prefix))
+        return replace(super()._declaration(), queue=text_of(self._queue.prefix))
+
+    async def _advance(self) -> bool:
+        reading = await self._read()
+        if reading.latch_revision > self._seen:
+            self._seen = reading.latch_revision
+        elif (opened := await self._open_if_met(reading.met, reading)) is not None:
+            _, self._seen = opened
+        else:
+            return reading.latch is not None
+        return True
 
     def _epoch(self, latch: KeyValue | None, declared: Declared | None) -> Epoch:
         opening = decoded(latch, Opening)

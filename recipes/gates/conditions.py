@@ -7,7 +7,7 @@ met follows from the revisions of its parts.
 Conditions are stored as JSON: {"type":"all","of":[{"type":"size","items":"a/","target":3},...]}.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from itertools import count
 from typing import TYPE_CHECKING
 
@@ -36,7 +36,7 @@ class Size(msgspec.Struct, frozen=True, tag="size"):
 
 
 class Present(msgspec.Struct, frozen=True, tag="present"):
-    """An item is or was in the queue with this prefix. It is claimed before other items.
+    """An item is or was in the queue with this prefix. The other items wait until it has succeeded.
 
     `item` is the item's ID or, in an `IdQueue`, its name. With a name, you can wait for an item
     that does not exist yet.
@@ -99,6 +99,14 @@ Leaf = Size | Present | Signal | Time | Opened
 Condition = Leaf | AnyOf | AllOf
 
 
+class Awaited(msgspec.Struct, frozen=True):
+    """The `queue` and `item` of a `Present` condition, with the ID of the item that met it."""
+
+    queue: str
+    item: str
+    id: str
+
+
 class Met(msgspec.Struct, frozen=True, omit_defaults=True):
     """When a condition was met, at which revision, with what value, and by whom or what."""
 
@@ -106,6 +114,8 @@ class Met(msgspec.Struct, frozen=True, omit_defaults=True):
     value: int
     by: str = ""
     unix_ms: int = 0
+    awaited: tuple[Awaited, ...] = ()
+    """In the opening of a gate: the items that must succeed before the rest of their queue."""
 
 
 class ConditionState(msgspec.Struct, frozen=True):
@@ -129,6 +139,25 @@ class ConditionState(msgspec.Struct, frozen=True):
 def reached(condition: Condition, met: Mapping[int, Met]) -> Met | None:
     """Return when the whole condition was met, given the leaves that were met, or None."""
     return evaluate(condition, met, {}, 0).met
+
+
+def decisive_items(condition: Condition, met: Mapping[int, Met]) -> dict[Present, Met]:
+    """Return the `Present` parts by which the whole condition was met.
+
+    Of an `AnyOf`, only the parts that were met first count.
+    """
+
+    def collect(part: Condition, state: ConditionState) -> Iterator[tuple[Present, Met]]:
+        if state.met is None:
+            return
+        if isinstance(part, Present):
+            yield part, state.met
+        elif isinstance(part, Combination):
+            for inner, inner_state in zip(part.of, state.of, strict=True):
+                if inner_state.met is not None and inner_state.met.revision <= state.met.revision:
+                    yield from collect(inner, inner_state)
+
+    return dict(collect(condition, evaluate(condition, met, {}, 0)))
 
 
 def evaluate(

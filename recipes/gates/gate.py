@@ -5,6 +5,8 @@ from the first revision at which it was. The first to see that the condition is 
 NAME/open, the latch, and from then on everybody passes. All who watch see the same events and find
 the same revision.
 
+The opening records the items that its `Present` parts have awaited; see `admission`.
+
 What breaks it: a part that is met only for a moment while nobody watches, such as a count that
 falls again. To prevent this, wait at the gate or run a `GateWatch`.
 
@@ -17,10 +19,11 @@ Keys: NAME/declared, NAME/met/PART, NAME/open.
 
 import asyncio
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 import msgspec
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.client.ops import Text
@@ -28,14 +31,17 @@ from coord.errors import MaybeDone, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, Txn, TxnOp
 from coord.recipes.errors import GateDiffers, NeverOpens, NotLeader
+from coord.recipes.gates.awaited import find_unfinished
 from coord.recipes.gates.condition_reads import Epoch, evaluate_leaf, names_of, reads, until_met
 from coord.recipes.gates.conditions import (
+    Awaited,
     Condition,
     Met,
     Opened,
     Present,
     Size,
     check_condition,
+    decisive_items,
     evaluate,
     leaves,
     reached,
@@ -45,6 +51,7 @@ from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch,
 from coord.recipes.parts.line import folder_of
 from coord.recipes.parts.timer import Timer, WallTimer
 
+NEVER = -1  # no key has this revision
 _ITEM_ID = re.compile(r"!?[0-9a-f]{20}")
 
 Guards = Callable[[], Sequence[Compare]]
@@ -123,23 +130,19 @@ class Gate:
         self._seen = 0
         present = (leaf for leaf in self._leaves if isinstance(leaf, Present))
         self._named = [leaf for leaf in present if not _ITEM_ID.fullmatch(leaf.item)]
-        self._ids: dict[Present, bytes] | None = None if self._named else {}
+        self._ids: dict[Present, bytes] = {}
+        self._first_read_unix_ms: int | None = None
         self._name = folder_of(name)[:-1]
         self._declared = self._name + b"/declared"
         self._latch = self._name + b"/open"
         self._met = self._name + b"/met/"
-
-    @property
-    def knows_items(self) -> bool:
-        """Whether `claiming` has the IDs of named items, which `wait` and `passed` look up."""
-        return self._ids is not None
 
     def claiming(self, claim: Claim) -> TxnOp:
         """Return a claim that takes the items this gate waited for first, then uses `claim`."""
         step: TxnOp = claim
         for leaf in reversed(self._leaves):
             if isinstance(leaf, Present) and claim.source == f"{leaf.queue}ready/".encode():
-                item = (self._ids or {}).get(leaf) or leaf.item.encode()
+                item = self._ids.get(leaf) or leaf.item.encode()
                 source = claim.source + item
                 target = claim.target + item
                 first = ops.claim(source, target, claim.lease)
@@ -184,12 +187,9 @@ class Gate:
         Costs one or two round trips.
         """
         reading = await self._read()
-        if reading.latch is None:
-            if (due := reached(self.condition, reading.met)) is None:
-                return False
-            await self._open(due, reading)
-        await self._find_items()
-        return True
+        return (
+            reading.latch is not None or await self._open_if_met(reading.met, reading) is not None
+        )
 
     async def wait(self) -> Opening:
         """Wait until the gate is open.
@@ -211,24 +211,34 @@ class Gate:
         return Explanation(self._text_name, state, since, reading.opening, self._closes_again)
 
     async def force(self, by: str) -> Opening:
-        """Open the gate regardless of its condition. `by` says who did so.
+        """Open the gate now, and stop waiting for its `Present` items. `by` says who did so.
 
         Returns:
             The record of this opening, or of the earlier one if the gate is already permanently
-            open.
+            open and holds no items back.
 
         Raises:
             NotLeader: one of the `guards` is false; nothing was written.
         """
         now = self._timer.now_unix_ms()
-        reading = await self._read()
-        if reading.opening is not None and not self._closes_again:
-            return reading.opening
-        opening, _ = await self._open(Met(reading.revision, 0, by, now), reading)
-        return opening
+        while True:
+            reading = await self._read()
+            forced = Met(reading.revision, 0, by, now)
+            if reading.opening is None or self._closes_again:
+                opening, _ = await self._open(forced, reading)
+                if not opening.awaited:  # otherwise, its condition has just opened it
+                    return opening
+            elif not await self._holds_items_back(reading.opening):
+                return reading.opening
+            else:
+                unchanged = ops.modified(self._latch, "==", reading.latch_revision)
+                replacing = Txn((unchanged,), (ops.put(self._latch, msgspec.json.encode(forced)),))
+                if not (await self._client.txn(self._guards(), [replacing])).succeeded:
+                    raise NotLeader
 
     async def remove(self) -> None:
         """Delete the gate. Afterwards, it is treated as closed and undeclared."""
+        self._first_read_unix_ms = None
         await self._client.txn(
             success=[
                 ops.delete(self._declared),
@@ -242,11 +252,13 @@ class Gate:
         return self._name.decode(errors="replace")
 
     def _declaration(self) -> Declared:
-        return Declared(self.condition, self._timer.now_unix_ms())
+        return Declared(self.condition, self._timer.now_unix_ms(), strict=True)
 
     def _epoch(self, latch: KeyValue | None, declared: Declared | None) -> Epoch:
         """Return the revision and the time from which the condition is evaluated."""
-        return Epoch(0, declared.since_unix_ms if declared else self._timer.now_unix_ms())
+        if self._first_read_unix_ms is None:
+            self._first_read_unix_ms = self._timer.now_unix_ms()
+        return Epoch(0, declared.since_unix_ms if declared else self._first_read_unix_ms)
 
     def _unopened(self, latch: KeyValue | None) -> Compare:
         """Return the condition that the gate was not opened since `latch` was read."""
@@ -257,17 +269,40 @@ class Gate:
         while True:
             reading = await self._read()
             if reading.opening is not None and reading.latch_revision > revision:
-                await self._find_items()
                 return reading.opening, reading.latch_revision
             with UntilCompacted():
-                due = reached(self.condition, reading.met) or await self._follow(reading)
-                if due is not None:
-                    opened = await self._open(due, reading)
-                    await self._find_items()
+                is_met = reached(self.condition, reading.met) is not None
+                met = reading.met if is_met else await self._follow(reading)
+                if (opened := await self._open_if_met(met, reading)) is not None:
                     return opened
 
+    async def _advance(self) -> bool:
+        """Like `passed`, for a consumer: afterwards, `guard` is that of the latest opening."""
+        return await self.passed()
+
+    async def _open_if_met(
+        self, met: Mapping[int, Met], reading: GateReading
+    ) -> tuple[Opening, int] | None:
+        """Open the gate if the parts in `met` are enough. Return the latch's value and revision."""
+        due = reached(self.condition, met)
+        if due is None:
+            return None
+        # A batch gate keeps the items of earlier openings, which may still be unfinished.
+        earlier = reading.opening.awaited if reading.opening else ()
+        awaited = {Present(item.queue, item.item): item for item in earlier}
+        if reading.declared is None or reading.declared.strict:
+            await self._find_items()  # a name may have passed to a new item since its part was met
+            for leaf, arrival in decisive_items(self.condition, met).items():
+                item_id = self._ids.get(leaf, b"").decode() or arrival.by.rpartition("/")[2]
+                awaited[leaf] = Awaited(leaf.queue, leaf.item, item_id)
+        return await self._open(replace(due, awaited=tuple(awaited.values())), reading)
+
+    async def _holds_items_back(self, opening: Opening) -> bool:
+        found = await find_unfinished(self._client, opening.awaited) if opening.awaited else None
+        return found is not None and bool(found[0])
+
     async def _find_items(self) -> None:
-        """Look up the IDs of the items that an open gate has awaited by their names."""
+        """Look up the IDs of the items that the condition names, for `claiming`."""
         if self._named:
             lookups = [ops.get(names_of(leaf), prefix=True, limit=1) for leaf in self._named]
             kvs = zip(
@@ -318,8 +353,8 @@ class Gate:
     def _set_epoch(self, epoch: Epoch) -> None:
         raise AssertionError("a gate that never closes counts from the beginning")
 
-    async def _follow(self, reading: GateReading) -> Met | None:
-        """Wait until the condition is met. Return None if the latch changes first."""
+    async def _follow(self, reading: GateReading) -> dict[int, Met]:
+        """Wait until the condition is met or the latch changes. Return the parts that are met."""
         met = dict(reading.met)
         latched = asyncio.ensure_future(self._latched(reading.revision))
         waiting: dict[asyncio.Future[Met], int] = {
@@ -343,11 +378,11 @@ class Gate:
                 tasks -= done
                 fresh = {number: task.result() for task, number in waiting.items() if task in done}
                 met.update(fresh)
-                if (due := reached(self.condition, met)) is not None:
-                    return due
+                if reached(self.condition, met) is not None:
+                    return met
                 if latched in done:
                     latched.result()
-                    return None
+                    return met
                 await self._record_met(fresh, reading)
         finally:
             latched.cancel()

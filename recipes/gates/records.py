@@ -17,6 +17,9 @@ class Declared(msgspec.Struct, frozen=True, omit_defaults=True):
     since_unix_ms: int
     queue: str = ""
     """For a gate that closes again, the prefix of its queue."""
+    strict: bool = False
+    """False if 0.13.0 or an earlier version declared it, with weaker rules: `Present` only orders
+    the claims, and the gate of a queue binds only `coord items take`."""
 
 
 class Explanation(msgspec.Struct, frozen=True):

@@ -160,13 +160,7 @@ class GateWatch:
         def also(opening: Opening) -> Sequence[TxnOp]:
             return self._also(name, opening)
 
-        condition = declared.condition
-        timer = self._timer
-        guards = self._guards
-        if declared.queue:
-            queue = Queue(self._client, declared.queue)
-            return BatchGate(queue, name, condition, timer=timer, guards=guards, also=also)
-        return Gate(self._client, name, condition, timer=timer, guards=guards, also=also)
+        return declared_gate(self._client, name, declared, self._timer, self._guards, also)
 
     async def _stop(self) -> None:
         tasks = [task for _, task in self._kept.values()]
@@ -174,6 +168,26 @@ class GateWatch:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def declared_gate(
+    client: KeyStore,
+    name: Text,
+    declared: Declared,
+    timer: Timer | None = None,
+    guards: Guards = tuple,
+    also: Callable[[Opening], Sequence[TxnOp]] = lambda _: (),
+) -> Gate:
+    """Return the gate that a declaration describes.
+
+    Raises:
+        Misuse: the declaration is not valid.
+    """
+    condition = declared.condition
+    if declared.queue:
+        queue = Queue(client, declared.queue)
+        return BatchGate(queue, name, condition, timer=timer, guards=guards, also=also)
+    return Gate(client, name, condition, timer=timer, guards=guards, also=also)
 
 
 def _name_of(key: bytes) -> str:

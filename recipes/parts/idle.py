@@ -99,8 +99,8 @@ class IdleLine:
             limit: how many keys. More are returned if the answer to an earlier claim was lost.
             before: operations that run before the claim; see `Claimer.try_claim`.
             after: operations that run after the claim.
-            seen_empty: the claimer's last claim found nothing, and all guards held. Enter the line
-                without trying again, unless the outcome of an earlier claim is unknown.
+            seen_empty: the claimer's last claim took nothing. Enter the line without trying
+                again, unless the outcome of an earlier claim is unknown.
 
         Returns:
             The keys, or an empty list if there was no room left when something arrived.

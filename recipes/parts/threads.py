@@ -3,7 +3,7 @@
 import asyncio
 import contextvars
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -42,6 +42,21 @@ def thread_safe[F: Callable[..., Any]](method: F) -> F:
     """Mark a method that any thread may call, so that a blocking face calls it directly."""
     vars(method)["thread_safe"] = True
     return method
+
+
+def cleans_up[F: Callable[..., Any]](
+    until_done: Callable[[Any], Coroutine[Any, Any, None]],
+) -> Callable[[F], F]:
+    """Mark a method whose blocking form, after Ctrl-C, waits for `until_done(self)`.
+
+    Otherwise the program would close its client while the cancelled method still cleans up.
+    """
+
+    def mark(method: F) -> F:
+        vars(method)["until_done"] = until_done
+        return method
+
+    return mark
 
 
 def in_thread[T](function: Callable[[], T], *, is_real: bool = False) -> asyncio.Future[T]:

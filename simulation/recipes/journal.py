@@ -28,6 +28,20 @@ class Tenure:
     until_ms: float | None = None
 
 
+@attrs.define(eq=False)
+class Attempt:
+    """One call of the work on an item of the partitioned set.
+
+    `error` is an exception that was not raised on purpose, which the partitioner would only log.
+    """
+
+    item: str
+    token: int
+    value: bytes
+    tenure: Tenure
+    error: Exception | None = None
+
+
 @attrs.frozen
 class Guarded:
     """The answer to a write that was guarded by a tenure."""
@@ -221,8 +235,9 @@ class Journal:
     readings: list[Reading] = attrs.field(factory=list)
     sums: list[int] = attrs.field(factory=list)
     """The result of every addition."""
-    shares: dict[str, tuple[str, ...]] = attrs.field(factory=dict)
-    """The items that each member of the partitioned set held at the end."""
+    shares: dict[str, dict[str, bytes]] = attrs.field(factory=dict)
+    """The items that each member of the partitioned set held at the end, with the values in use."""
+    attempts: list[Attempt] = attrs.field(factory=list)
     at_work: Counter[str] = attrs.field(factory=Counter)
     """The number of running programs of each kind."""
     over_at: dict[bytes, int] = attrs.field(factory=dict)

@@ -5,6 +5,8 @@ item that was never given back cannot be overtaken. At the end, every item must 
 Only items that arrived after the last consumer had ended may still wait.
 """
 
+from collections.abc import Mapping
+
 import attrs
 import msgspec
 
@@ -22,6 +24,8 @@ class QueueLog:
 
     prefix: bytes
     has_names: bool = False
+    claimed_first: Mapping[int, str] = attrs.field(factory=dict)
+    """The items that a gate has put before the others, by the revision of their claim."""
     ready: dict[str, bytes] = attrs.field(factory=dict)
     held: dict[str, Event] = attrs.field(factory=dict)
     bodies: dict[str, bytes] = attrs.field(factory=dict)
@@ -35,13 +39,19 @@ class QueueLog:
     redelivered: int = 0
 
     @classmethod
-    def of(cls, events: Events, prefix: bytes, has_names: bool = False) -> QueueLog:
+    def of(
+        cls,
+        events: Events,
+        prefix: bytes,
+        has_names: bool = False,
+        claimed_first: Mapping[int, str] | None = None,
+    ) -> QueueLog:
         """Follow every item through the log.
 
         Raises:
             Violation: an item was duplicated, overtaken or lost.
         """
-        log = cls(prefix, has_names)
+        log = cls(prefix, has_names, claimed_first or {})
         for revision in sorted(events):
             queue_events = [event for event in events[revision] if event.kv.key.startswith(prefix)]
             if queue_events:
@@ -71,7 +81,7 @@ class QueueLog:
                 self._settled_once(item, event)
                 self.dead[item] = revision
         taken, first = sorted(claimed), ready_before[: len(claimed)]
-        if taken != first:
+        if taken != first and taken != [self.claimed_first.get(revision)]:
             raise Violation(f"queue: at {revision}, {taken} were taken before {first}")
         if claimed and not self.claimed_at:
             self.claimed_at = revision
@@ -122,7 +132,12 @@ class QueueLog:
 
 
 def check_queue(
-    events: Events, journal: Journal, prefix: bytes, *, has_names: bool = False
+    events: Events,
+    journal: Journal,
+    prefix: bytes,
+    *,
+    has_names: bool = False,
+    claimed_first: Mapping[int, str] | None = None,
 ) -> QueueLog:
     """Check the answers that producers and consumers of one queue received against the log.
 
@@ -132,7 +147,7 @@ def check_queue(
     Raises:
         Violation: an answer differs from the log, or an item is left.
     """
-    log = QueueLog.of(events, prefix, has_names)
+    log = QueueLog.of(events, prefix, has_names, claimed_first)
     _check_orders(log, journal)
     _check_deliveries(log, journal)
     for item in sorted({*log.ready, *log.held}):

@@ -30,6 +30,7 @@ from simulation.recipes.cancellations import request_briefly
 from simulation.recipes.journal import Delivery, Order, Settlement
 
 ATTEMPTS_MAX = 4
+POLLING_SHARE = 0.5  # of the consumers, in a queue that has polling ones
 ITEMS_MAX = 40  # of one producer
 SHUT_ITEMS_MAX = 80  # of one producer, while the gate is closed: far more than open any gate
 
@@ -44,6 +45,7 @@ class QueuePlay:
         in_batches: whether the gate closes again after each batch.
         kind: the class of the queue.
         done_ttl_ms: see QueueSettings. A run ends when all records under leases are deleted.
+        polls: whether some consumers poll with `try_take`.
     """
 
     prefix: bytes
@@ -51,6 +53,7 @@ class QueuePlay:
     in_batches: bool = False
     kind: Literal["plain", "priority", "delay", "id"] = "plain"
     done_ttl_ms: int | None = None
+    polls: bool = False
 
     @property
     def latch(self) -> bytes:
@@ -78,7 +81,7 @@ class QueuePlay:
         gate = self._gate(actor, self._queue(actor))
         assert gate is not None
         await actor.until(actor.is_over)
-        while not self._is_over(actor):
+        while not self.is_over(actor):
             await actor.think(3.0)
             try:
                 if not actor.journal.at_work[f"produce {self.prefix!r}"]:
@@ -127,7 +130,7 @@ class QueuePlay:
     async def consume(self, actor: Actor) -> None:
         """Take items and end their claims in various ways, until the end."""
         lives = 0
-        while not self._is_over(actor):
+        while not self.is_over(actor):
             lives += 1
             try:
                 async with actor.client.session(ttl=actor.ttl_ms / 1000) as session:
@@ -137,7 +140,8 @@ class QueuePlay:
                 actor.failed(error)
                 await actor.think()
 
-    def _is_over(self, actor: Actor) -> bool:
+    def is_over(self, actor: Actor) -> bool:
+        """Tell whether all producers have ended, and no item is left."""
         journal = actor.journal
         oracle = actor.oracle
         if not actor.is_over() or journal.at_work[f"produce {self.prefix!r}"]:
@@ -149,9 +153,10 @@ class QueuePlay:
         return True
 
     async def _serve(self, actor: Actor, session: KeptLease, consumer: Consumer) -> None:
+        take = self._poll if self.polls and actor.rng.random() < POLLING_SHARE else self._take
         for _ in range(actor.rng.randint(1, 20)):
-            items = await self._take(actor, consumer)
-            if self._is_over(actor):
+            items = await take(actor, consumer)
+            if self.is_over(actor):
                 return
             for item in items:
                 delivery = Delivery(
@@ -164,6 +169,10 @@ class QueuePlay:
                 if not is_settled:
                     return  # items still held return when the session ends
 
+    async def _poll(self, actor: Actor, consumer: Consumer) -> list[Claimed]:
+        await actor.think(4.0)
+        return await consumer.try_take(actor.rng.choice((1, 3)))
+
     async def _take(self, actor: Actor, consumer: Consumer) -> list[Claimed]:
         """Wait for items. Return none when the run is over or the wait was cancelled."""
         count = actor.rng.choice((1, 1, 1, 3))
@@ -171,7 +180,7 @@ class QueuePlay:
             answers = await request_briefly(actor, lambda: consumer.take(count))
             return answers[0] if answers else []
         taking = asyncio.ensure_future(consumer.take(count))
-        over = asyncio.ensure_future(actor.until(lambda: self._is_over(actor)))
+        over = asyncio.ensure_future(actor.until(lambda: self.is_over(actor)))
         patience_s = 0.05 if actor.rng.random() < 0.05 else None
         try:
             await asyncio.wait(
@@ -188,7 +197,7 @@ class QueuePlay:
 
     async def move(self, actor: Actor) -> None:
         """Take part in moving due items, until the end."""
-        over = asyncio.ensure_future(actor.until(lambda: self._is_over(actor)))
+        over = asyncio.ensure_future(actor.until(lambda: self.is_over(actor)))
         while not over.done():
             try:
                 async with actor.client.session(ttl=actor.ttl_ms / 1000) as session:

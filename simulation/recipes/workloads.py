@@ -24,6 +24,7 @@ from simulation.recipes import (
     progress,
     queues,
     registries,
+    stored_gates,
 )
 from simulation.recipes.actor import Program
 from simulation.recipes.hold_checks import (
@@ -128,6 +129,16 @@ def _queue(name: str, play: QueuePlay) -> Part:
     return Part(name, tuple(programs), check)
 
 
+def _check_stored_gate(observations: Observations) -> Counts:
+    events = observations.events
+    first = stored_gates.check_claims(events)
+    log = check_queue(events, observations.journal, stored_gates.PLAY.prefix, claimed_first=first)
+    return {
+        "stored gate: awaited items taken": len(first),
+        "stored gate: items done": len(log.done),
+    }
+
+
 _LOCK, _RW, _SEM, _OFFICE = LINES
 PARTS = (
     _holders(_LOCK, ("lock", holders.contender(holders.lock), 1, 2)),
@@ -216,5 +227,14 @@ PARTS = (
         "followed build",
         (("follow", followed_builds.follow, 1, 2), ("wish", followed_builds.wish, 0, 1)),
         followed_builds.check_followed,
+    ),
+    Part(
+        "stored gate",
+        (
+            ("produce", stored_gates.PLAY.produce, 0, 1),
+            ("consume", stored_gates.PLAY.consume, 1, 2),
+            ("deploy", stored_gates.deploy, 0, 0),
+        ),
+        _check_stored_gate,
     ),
 )

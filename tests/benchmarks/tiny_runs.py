@@ -184,6 +184,8 @@ RUNS = (
     ),
     Run("recipes.instances --instances 3 --seconds 0.2", '"balanced_call_us": #'),
     Run("recipes.proxy_latency --requests 5", '"added_ms": #'),
+    Run("recipes.recipe_costs claims --count 5", '"cpu_us_per_claim": #'),
+    Run("recipes.recipe_costs partition --count 5", '"cpu_s": #'),
     Run("recipes.herd --waiting 2", "release of a lock 2 # # # # ms put into a queue 2 # # # # ms"),
     Run(
         "recipes.holder_faults",

@@ -307,6 +307,8 @@ def test_examples_run_on_recipes(line, kit, shell):
     shell("config set search rate 1", "items put mail a")
     if "gate" in line:
         shell("items gate mail --signal")
+    if "revive" in line or "discard" in line:
+        shell(f"put queues/mail/dead/{line.split()[-1]} a")
     shell(line)
 
 

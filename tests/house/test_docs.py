@@ -17,7 +17,7 @@ PAGES = ROOT / "docs" / "commands"
 NOT_RECIPES = {
     "__init__", "decoding", "division", "errors", "expiry", "gate_cycles", "gate_leaves",
     "gate_records", "hold", "line", "partition_view", "port", "timer", "waiting", "block_lock",
-    "view", "object_store", "blocking_proxy",
+    "view", "object_store", "blocking_proxy", "queue_status",
 }  # fmt: skip
 _COMMAND_LINE = re.compile(r"(?:^ *|`|\$[ (])coord ([^\n`|&#$)]+)", re.MULTILINE)
 _LINK = re.compile(r"\]\((?!https?://|#|mailto:)([^)#\s]+)")

@@ -6,7 +6,7 @@ from coord import ops
 from coord.client.ops import Text
 from coord.client.watch import WatchBatch
 from coord.recipes.partitioner import Partitioner, Share
-from coord.testing.local import LocalClient, LocalCluster, LocalWatch, settle
+from coord.testing.local import LocalClient, LocalCluster, LocalSession, LocalWatch, settle
 
 TTL_MS = 900
 LAGS_TURNS = {"a": 0, "b": 7, "c": 23}
@@ -97,6 +97,11 @@ class Crowd:
         self.ledger = Ledger()
         self.members: dict[str, Member] = {}
         self.board = Partitioner(self.cluster.client(), "p/", "console")
+
+    @property
+    def sessions(self) -> list[LocalSession]:
+        """The sessions that hold claims, without those of the declarations."""
+        return [session for session in self.cluster.sessions if session.ttl_ms == TTL_MS]
 
     def is_still(self, name: str) -> bool:
         return name in self.still

@@ -97,7 +97,7 @@ async def test_waiting_at_a_closed_gate_costs_only_a_read_and_a_place_in_line() 
     for _ in range(5):
         await queue.put("a")
         await settle()
-    assert len([op for op in cluster.applied if isinstance(op, Txn)]) == 2  # the look, the line
+    assert len([op for op in cluster.applied if isinstance(op, Txn)]) == 3  # and the declaration
     taking.cancel()
     await asyncio.gather(taking, return_exceptions=True)
 

@@ -39,7 +39,7 @@ async def test_items_are_rebalanced_as_members_and_items_change() -> None:
     assert len(crowd.members["b"].part.held) == 10
     await crowd.close()
     crowd.check_log()
-    assert crowd.cluster.store.lease_count == 0
+    assert crowd.cluster.store.lease_count == 1  # of the declaration
 
 
 @in_loop
@@ -73,12 +73,12 @@ async def test_a_dead_members_items_move_within_its_time_to_live_and_its_writes_
     await settle(400)
     stale = next(iter(crowd.members["a"].part.held.values()))
     crowd.still = frozenset({"a"})
-    crowd.cluster.sessions[0].stall()
+    crowd.sessions[0].stall()
     crowd.cluster.advance(by=TTL_MS / 1000)
     await settle(400)
     assert len(crowd.members["b"].part.held) == 4
     assert not (await crowd.members["a"].client.txn([stale.guard()], [])).succeeded
-    crowd.cluster.sessions[0].wake()
+    crowd.sessions[0].wake()
     crowd.still = frozenset()
     await settle(600)
     await crowd.check_settled()
@@ -99,49 +99,6 @@ async def test_a_claim_taken_away_by_hand_stops_the_work_before_it_starts_again(
     await crowd.check_settled()
     await crowd.close()
     crowd.check_log()
-
-
-@in_loop
-async def test_an_error_of_the_work_ends_the_part_and_gives_everything_up() -> None:
-    cluster = LocalCluster()
-    part = Partitioner(cluster.client(), "p/", "a")
-    await part.add("bad")
-    await part.add("good")
-
-    async def work(share: Share) -> None:
-        if share.item == "bad":
-            raise Unavailable("something of its own")
-        await asyncio.Event().wait()
-
-    with pytest.raises(Unavailable, match="of its own"):
-        await part.run(work)
-    assert part.held == {}
-    assert cluster.store.lease_count == 0
-
-
-class _Unhurried(LocalClient):
-    """Its transactions take a while."""
-
-    async def txn(self, *args: Any, **options: Any) -> TxnReply:
-        await settle(20)
-        return await super().txn(*args, **options)
-
-
-@in_loop
-async def test_work_that_fails_while_other_items_are_still_being_taken_ends_the_part() -> None:
-    cluster = LocalCluster()
-    part = Partitioner(_Unhurried(cluster), "p/", "a")
-    for number in range(3 * partitioner_module.AT_ONCE):
-        await part.add(f"{number:04}")
-
-    async def work(share: Share) -> None:
-        if share.item == "0000":
-            raise ValueError("of its own")
-        await asyncio.Event().wait()
-
-    with pytest.raises(ValueError, match="of its own"):
-        await asyncio.wait_for(part.run(work), 5)
-    assert part.held == {}
 
 
 class _Counted(Division):
@@ -196,12 +153,12 @@ async def test_work_that_returns_is_not_begun_again_while_its_item_stays() -> No
 
 
 class FailsOnce(LocalClient):
-    """Transactions on a key fail once."""
+    """The first claim fails."""
 
     failures = 1
 
     async def txn(self, *args: Any, **options: Any) -> TxnReply:
-        if self.failures:
+        if self.failures and "failure" in options:
             self.failures -= 1
             raise Unavailable("no leader", ErrorCode.NO_LEADER)
         return await super().txn(*args, **options)
@@ -220,7 +177,7 @@ async def _outage() -> None:
 
     running = asyncio.create_task(part.run(work))
     await asyncio.wait_for(working.wait(), 5)
-    assert len(cluster.sessions) == 1
+    assert [session.ttl_ms for session in cluster.sessions].count(10_000) == 1
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
 
@@ -236,7 +193,7 @@ class _HoldsBack(LocalClient):
     late: tuple[tuple[Any, ...], dict[str, Any]] | None = None
 
     async def txn(self, *args: Any, **options: Any) -> TxnReply:
-        if self.late is None and isinstance(options["success"][0], DeleteRange):
+        if self.late is None and isinstance(options.get("success", [None])[0], DeleteRange):
             self.late = args, options
             raise MaybeDone("the request was lost", ErrorCode.LOST_ANSWER)
         return await super().txn(*args, **options)
@@ -292,7 +249,7 @@ async def test_work_that_is_tidying_up_is_not_cancelled_again_when_the_session_e
     await settle()
     await crowd.board.remove("i")
     await settle(10)  # its work has been told to stop, and takes its time
-    await crowd.cluster.client().revoke(crowd.cluster.sessions[0].lease)
+    await crowd.cluster.client().revoke(crowd.sessions[0].lease)
     crowd.cluster.notice_lost_sessions()
     await settle(200)
     assert crowd.ledger.stops == 1
@@ -314,7 +271,7 @@ STEP = st.tuples(
 
 async def _step(crowd: Crowd, action: str, place: int) -> None:
     name = "abc"[place]
-    sessions = crowd.cluster.sessions
+    sessions = crowd.sessions
     match action:
         case "join":
             crowd.join(name)
@@ -361,7 +318,7 @@ async def _schedule(steps: list[tuple[str, int, int]]) -> None:
         await _step(crowd, action, place)
         await settle(5)
         crowd.cluster.advance(by=pause_ms / 1000)
-    for session in crowd.cluster.sessions:
+    for session in crowd.sessions:
         session.wake()
     await asyncio.wait_for(_settled(crowd), 5)
     await crowd.check_settled()

@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -13,7 +13,7 @@ from coord import ops
 from coord.client.ops import Text
 from coord.errors import MaybeDone, Misuse
 from coord.protocol.limits import VALUE_BYTES_MAX
-from coord.protocol.requests import Claim, ClaimReply
+from coord.protocol.requests import Claim, Compare, TxnOp, TxnReply
 from coord.recipes.consumer import Consumer
 from coord.recipes.errors import SessionLost, StaleClaim
 from coord.recipes.queue import Done, Queue, QueueSettings
@@ -62,6 +62,10 @@ async def test_items_put_together_keep_their_order_and_have_one_id_each() -> Non
     assert len(set(ids)) == 3
 
 
+def _is_claim(steps: Iterable[TxnOp]) -> bool:
+    return any(isinstance(step, Claim) for step in steps)
+
+
 @in_loop
 async def test_taking_from_an_empty_queue_waits_without_asking_again() -> None:
     cluster = LocalCluster()
@@ -71,7 +75,7 @@ async def test_taking_from_an_empty_queue_waits_without_asking_again() -> None:
         consumer = Consumer(queue, session, "w")
         taking = asyncio.create_task(consumer.take())
         await settle()
-        claims = [op for op in cluster.applied if isinstance(op, Claim)]
+        claims = [op for op in cluster.applied if _is_claim(getattr(op, "success", ()))]
         assert len(claims) == 1
         await queue.put("late")
         assert [item.body for item in await taking] == [b"late"]
@@ -278,18 +282,21 @@ class LateClaims(LocalClient):
 
     def __init__(self, cluster: LocalCluster) -> None:
         super().__init__(cluster)
-        self._late: tuple[Text, Text, int, int] | None = None
-        self._first = True
+        self._claims: list[tuple[Iterable[Compare], Iterable[TxnOp]]] = []
 
-    async def claim(self, source: Text, target: Text, lease: int, limit: int = 1) -> ClaimReply:
-        if self._first:
-            self._first = False
-            self._late = (source, target, lease, limit)
-            raise MaybeDone
-        if self._late is not None:
-            late, self._late = self._late, None
-            await super().claim(*late)
-        return await super().claim(source, target, lease, limit)
+    async def txn(
+        self,
+        compare: Iterable[Compare] = (),
+        success: Iterable[TxnOp] = (),
+        failure: Iterable[TxnOp] = (),
+    ) -> TxnReply:
+        if _is_claim(success):
+            self._claims.append((compare, success))
+            if len(self._claims) == 1:
+                raise MaybeDone
+            if len(self._claims) == 2:
+                await super().txn(*self._claims[0])
+        return await super().txn(compare, success, failure)
 
 
 @in_loop

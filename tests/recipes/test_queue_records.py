@@ -41,7 +41,7 @@ async def test_a_record_goes_by_itself_and_the_causes_of_earlier_attempts_with_i
     assert await _places(client) == ["done", "done", "tries", "tries"]
     cluster.advance(by=HOUR_MS / 1000)
     assert await _places(client) == []
-    assert cluster.store.lease_count == 0
+    assert cluster.store.lease_count == 1  # of the declaration
 
 
 @in_loop

@@ -9,7 +9,6 @@ import msgspec
 from coord.cli.arguments import BYTES, SECONDS
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.cli.recipes.connection import with_aio_client
-from coord.cli.recipes.queue_gate import SIGNAL, QueueGate
 from coord.cli.recipes.queue_items import folder, prefixed
 from coord.recipes.gates.conditions import (
     AllOf,
@@ -22,8 +21,10 @@ from coord.recipes.gates.conditions import (
     Size,
     Time,
 )
+from coord.recipes.gates.queue_gate import SIGNAL, QueueGate
 from coord.recipes.gates.records import Explanation
 from coord.recipes.parts.interfaces import SessionStore
+from coord.recipes.queue_status import Blocker, blockers_of
 
 
 @click.command(name="gate")
@@ -31,7 +32,7 @@ from coord.recipes.parts.interfaces import SessionStore
 @click.option(
     "--size", "target", type=click.IntRange(1), help="Wait until this many items are in the queue."
 )
-@click.option("--item", help="Wait for this item, which is then taken first.")
+@click.option("--item", help="Wait for this item. The others start after it has succeeded.")
 @click.option("--signal", is_flag=True, help="Wait for a signal from --send.")
 @click.option("--after", "after_ms", type=SECONDS, help="Wait this many seconds.")
 @click.option(
@@ -46,7 +47,10 @@ from coord.recipes.parts.interfaces import SessionStore
     "--send", "message", type=BYTES, metavar="MESSAGE", help="Send the signal, with a message."
 )
 @click.option(
-    "--open", "opened_by", metavar="WHO", help="Open the gate manually, and record WHO opened it."
+    "--open",
+    "opened_by",
+    metavar="WHO",
+    help="Open the gate now, without waiting for --item, and record WHO opened it.",
 )
 @click.option("--remove", is_flag=True, help="Remove the gate.")
 @click.option("--wait", is_flag=True, help="Wait until the gate is open.")
@@ -67,9 +71,9 @@ async def gate(
 ) -> None:
     """Close the queue NAME until a condition is met. Without options, show its conditions.
 
-    While the queue is closed, `coord items take` gets no items. The queue opens permanently once
-    all conditions are met, or one of them with --any. A waiting `take`, or this command with
-    --wait, checks the conditions and opens the queue. New conditions replace earlier ones.
+    While the queue is closed, no consumer gets items. The queue opens permanently once all
+    conditions are met, or one of them with --any. Any consumer, or this command with --wait,
+    checks the conditions and opens the queue. New conditions replace earlier ones.
 
     \b
     Example:
@@ -93,7 +97,10 @@ async def gate(
         await gate.remove()
     if wait:
         await gate.wait()
-    _print(name, await gate.explain(), form)
+    explanation = await gate.explain()
+    opening = None if explanation is None else explanation.opening
+    blockers = await blockers_of(client, f"{start}gate", opening, start.encode())
+    _print(name, explanation, blockers, form)
 
 
 def _condition(
@@ -127,7 +134,7 @@ def _condition(
 
 
 def _signal_key(start: str) -> str:
-    return f"{start}gate{SIGNAL.decode()}"
+    return start + SIGNAL.decode()
 
 
 def _unix_ms(at: str) -> int:
@@ -137,14 +144,21 @@ def _unix_ms(at: str) -> int:
         raise click.BadParameter(f"{at!r} is not a time: {error}", param_hint="--at") from None
 
 
-def _print(name: str, explanation: Explanation | None, form: Format) -> None:
+def _print(
+    name: str, explanation: Explanation | None, blockers: list[Blocker], form: Format
+) -> None:
     if explanation is None:
         print_result(form, {"queue": name, "is_open": True}, f"{name} has no gate")
     else:
         print_result(
             form,
-            {"queue": name, "is_open": explanation.is_open, **msgspec.to_builtins(explanation)},
-            str(explanation),
+            {
+                "queue": name,
+                "is_open": explanation.is_open,
+                **msgspec.to_builtins(explanation),
+                "blockers": msgspec.to_builtins(blockers),
+            },
+            "\n".join(map(str, (explanation, *blockers))),
             Table(("condition", "value", "target", "met by"), _rows(explanation.verdict)),
         )
 

@@ -3,11 +3,21 @@
 import click
 
 from coord.cli.recipes.gate_commands import gate
+from coord.cli.recipes.queue_items import discard, put, revive, take
 from coord.cli.recipes.queue_items import items as list_items
-from coord.cli.recipes.queue_items import put, take
 
 
-@click.group(name="items", commands={"put": put, "take": take, "list": list_items, "gate": gate})
+@click.group(
+    name="items",
+    commands={
+        "put": put,
+        "take": take,
+        "list": list_items,
+        "gate": gate,
+        "revive": revive,
+        "discard": discard,
+    },
+)
 def items() -> None:
     """Add items to plain queues and take them out.
 

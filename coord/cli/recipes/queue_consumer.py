@@ -12,7 +12,6 @@ import click
 from attrs import define, field, frozen
 
 from coord.cli.recipes.command_runner import Stage, lost
-from coord.cli.recipes.queue_gate import QueueGate
 from coord.cli.recipes.reaper import NOT_EXECUTABLE, NOT_FOUND
 from coord.errors import CoordError
 from coord.process.exit_codes import ExitCode
@@ -47,7 +46,6 @@ class ItemConsumer:
     client: KeyStore
     session: KeptLease
     consumer: Consumer
-    gate: QueueGate
     stage: Stage
     tell: Reporter
     _taken: int = field(default=0, init=False)
@@ -87,7 +85,7 @@ class ItemConsumer:
 
     async def _next(self, wait_ms: int | None) -> Claimed | None:
         if wait_ms == 0:
-            claimed_items = await self.consumer.try_take() if await self.gate.passed() else []
+            claimed_items = await self.consumer.try_take()
         else:
             try:
                 async with asyncio.timeout(None if wait_ms is None else wait_ms / 1000):

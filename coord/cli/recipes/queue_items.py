@@ -1,4 +1,4 @@
-"""`coord items put`, `take` and `list`."""
+"""`coord items put`, `take`, `list`, `revive` and `discard`."""
 
 import asyncio
 import functools
@@ -22,17 +22,17 @@ from coord.cli.output import (
 from coord.cli.recipes.command_runner import Stage
 from coord.cli.recipes.connection import cluster_options, connecting, with_aio_client
 from coord.cli.recipes.queue_consumer import ItemConsumer, Wanted
-from coord.cli.recipes.queue_gate import QueueGate
 from coord.client import ops
 from coord.process.text_files import read_input_lines
 from coord.recipes.consumer import Consumer
+from coord.recipes.id_queue import IdQueue
 from coord.recipes.parts.interfaces import KeyStore, SessionStore
 from coord.recipes.queue import Claimed, Queue, QueueSettings
+from coord.recipes.queue_status import COMMAND_PREFIX
 
 REST = "--exec"
 _META = "coord.cli.recipes.queue_items"
 
-PREFIX = "queues/"
 PLACES = ("ready", "held", "done", "dead")
 
 
@@ -67,7 +67,7 @@ def rest_option(words: str) -> Callable[[Callable[..., Any]], Callable[..., Any]
 def prefixed(command: Any) -> Any:
     """Add `--prefix`."""
     return click.option(
-        "--prefix", default=PREFIX, show_default=True, help="Key prefix of queues."
+        "--prefix", default=COMMAND_PREFIX, show_default=True, help="Key prefix of queues."
     )(command)
 
 
@@ -195,11 +195,10 @@ def take(
     async def work() -> int:
         async with connection as client, client.session(ttl=ttl_ms / 1000) as session:
             queue = Queue(client, start, QueueSettings(attempts))
-            gate = QueueGate(client, queue.prefix)
-            consumer = Consumer(queue, session, f"command-{session.lease:x}", gate)
+            consumer = Consumer(queue, session, f"command-{session.lease:x}", queue.gate)
 
             report = functools.partial(_print_item, form)
-            return await ItemConsumer(client, session, consumer, gate, stage, report).run(wanted)
+            return await ItemConsumer(client, session, consumer, stage, report).run(wanted)
 
     return asyncio.run(stage.run(work()))
 
@@ -264,6 +263,54 @@ async def items(
         Table(("place", "id", "by", "attempts", "body"), item_rows),
     )
     warn_cut(is_cut, limit, "items per state")
+
+
+@click.command(name="revive")
+@click.argument("name")
+@click.argument("item", metavar="ID")
+@prefixed
+@write_out()
+@with_aio_client
+async def revive(client: SessionStore, form: Format, name: str, item: str, prefix: str) -> None:
+    """Return a dead item to its old place in the queue NAME.
+
+    Its attempts count from 0 again.
+
+    \b
+    Example:
+        coord items revive mail 000000000000002a0000
+    """
+    was_dead = await Queue(client, folder(prefix, name)).revive(item)
+    _print_dead_item(form, name, item, "revived", was_dead=was_dead)
+
+
+@click.command(name="discard")
+@click.argument("name")
+@click.argument("item", metavar="ID")
+@prefixed
+@write_out()
+@with_aio_client
+async def discard(client: SessionStore, form: Format, name: str, item: str, prefix: str) -> None:
+    """Delete a dead item of the queue NAME.
+
+    If a gate waits for the item, the other items then start without it.
+
+    \b
+    Example:
+        coord items discard mail 000000000000002a0000
+    """
+    start = folder(prefix, name)
+    has_names = bool((await client.get(f"{start}name/", prefix=True, limit=1)).kvs)
+    queue = IdQueue(client, start) if has_names else Queue(client, start)
+    _print_dead_item(form, name, item, "discarded", was_dead=await queue.discard(item))
+
+
+def _print_dead_item(form: Format, name: str, item: str, outcome: str, *, was_dead: bool) -> None:
+    if not was_dead:
+        raise click.ClickException(
+            f"{name} has no dead item {item}; list them with `coord items list --place dead`"
+        )
+    print_result(form, {"queue": name, "id": item, "outcome": outcome}, f"{outcome} {item}")
 
 
 async def _print_counts(client: KeyStore, prefix: str, form: Format) -> None:

@@ -97,8 +97,11 @@ async def test_a_consumer_that_finds_items_does_not_join_the_idle_line() -> None
     queue = Queue(client, "q/")
     await queue.put("a")
     async with client.session() as session:
+        consumer = Consumer(queue, session, "w")
+        await consumer.take()  # the first call also declares the queue
+        await queue.put("b")
         client.take_counts()
-        await Consumer(queue, session, "w").take()
+        await consumer.take()
     assert client.take_counts() == (1, 0, 0)
 
 

@@ -175,10 +175,12 @@ def test_incomplete_overlapping_or_unfair_partitioning_is_detected(
     log = _Log()
     log.put("parts/items/a")
     log.put("parts/items/b")
-    log.observations.journal.shares.update({"m": ("a",), "n": ("b",)})
+    log.observations.journal.shares.update({"m": {"a": b""}, "n": {"b": b""}})
     partitions.check_division(log.observations)
     log.observations.journal.shares.clear()
-    log.observations.journal.shares.update(shares)
+    log.observations.journal.shares.update(
+        {member: dict.fromkeys(items, b"") for member, items in shares.items()}
+    )
     with pytest.raises(Violation, match="division"):
         partitions.check_division(log.observations)
 

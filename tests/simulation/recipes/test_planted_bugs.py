@@ -15,6 +15,7 @@ import coord.client.sans_io.leases
 import coord.recipes.barrier
 import coord.recipes.config
 import coord.recipes.election
+import coord.recipes.gates.awaited
 import coord.recipes.gates.gate
 import coord.recipes.lock
 import coord.recipes.multilock
@@ -30,7 +31,10 @@ from coord.recipes.balancer import Balancer
 from coord.recipes.builds.publications import Content
 from coord.recipes.builds.status import Status
 from coord.recipes.builds.versions import Versions
+from coord.recipes.gates.admission import Admission
 from coord.recipes.monitor import ChangeKind, Monitor
+from coord.recipes.partitioner import Partitioner
+from coord.recipes.partitions.held_item import HeldItem
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.recipes.parts.line import Place
@@ -38,7 +42,7 @@ from coord.recipes.parts.listing import Listing
 from coord.recipes.progress import Reporter
 from coord.recipes.queue import Claimed, Queue
 from coord.recipes.registry import Instance
-from simulation.recipes import holders
+from simulation.recipes import holders, queues
 from simulation.recipes.actor import Actor
 from simulation.recipes.campaign import parts_named, run_seed
 from tests.seeds import find_seed
@@ -272,14 +276,59 @@ def test_two_leaders_at_once_are_noticed(monkeypatch: pytest.MonkeyPatch) -> Non
 
 @pytest.mark.campaign
 def test_work_begun_before_it_is_free_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def give_up(self: coord.recipes.partitioner.Partitioner, items: list[str]) -> None:
-        shares = [self._held[item][0] for item in items]
-        for share in shares:
-            await self._release(share.key, share.token)
-        await self._stop(items)
-
-    monkeypatch.setattr(coord.recipes.partitioner.Partitioner, "_give_up", give_up)
+    monkeypatch.setattr(HeldItem, "has_ended", property(lambda self: self.is_stopping))
+    monkeypatch.setattr(HeldItem, "_on_done", lambda _, task: task.cancelled() or task.exception())
     _notices("parts: Tenure", "division", 20)
+
+
+def _raise_any_error(self: Partitioner, _view: object) -> None:
+    if self._last_error is not None:
+        raise coord.recipes.partitioner._WorkFailed(self._last_error)
+
+
+def _ignore(*_: object) -> None:
+    """Stand in for a step that is forgotten."""
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("owner", "name", "planted", "said"),
+    [
+        (Partitioner, "_check_health", _raise_any_error, "_Unreachable"),
+        (Partitioner, "_needs_report", _ignore, "liveness"),
+        (HeldItem, "follow", _ignore, "but its work uses"),
+        (HeldItem, "_note_put", _ignore, "restarted by its own cursor"),
+    ],
+    ids=["ends on a bad item", "no report", "old value", "own cursor"],
+)
+def test_a_partitioner_that_mishandles_failures_or_values_is_noticed(
+    monkeypatch: pytest.MonkeyPatch, owner: type, name: str, planted: object, said: str
+) -> None:
+    monkeypatch.setattr(owner, name, planted)
+    _notices(said, "division", 20)
+
+
+async def _nothing_awaited(*_: object) -> list[object]:
+    return []
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("owner", "name", "planted", "said"),
+    [
+        (Admission, "guards", lambda _: (), "while it was shut"),
+        (Admission, "_awaited_by", _nothing_awaited, "overtook"),
+        (coord.recipes.gates.awaited, "_PLACES", ("ready", "dead"), "overtook"),
+        (Admission, "refresh", _at_once, "liveness"),
+    ],
+    ids=["not bound", "not awaited", "only ordered", "not polled"],
+)
+def test_a_consumer_that_mishandles_the_stored_gate_is_noticed(
+    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, planted: object, said: str
+) -> None:
+    monkeypatch.setattr(queues, "POLLING_SHARE", 1.0 if name == "refresh" else 0.5)
+    monkeypatch.setattr(owner, name, planted)
+    _notices(said, "stored gate", 20)
 
 
 @pytest.mark.campaign

@@ -148,3 +148,19 @@ def test_invalid_gate_is_a_one_line_usage_error(
     assert said in result.stderr
     assert result.stderr.count("\n") == 1
     assert coord_command.cluster.store.key_count == 0
+
+
+@pytest.mark.parametrize(("action", "taken"), [("revive", "backup\ndrop\n"), ("discard", "drop\n")])
+def test_a_dead_awaited_item_is_shown_with_the_commands_that_release_the_rest(
+    coord_command: Any, action: str, taken: str
+) -> None:
+    _, awaited = coord_command("items", "put", "mail", "drop", "backup").stdout.split()
+    coord_command.cluster.write(ops.delete(f"queues/mail/ready/{awaited}"))
+    coord_command.cluster.write(ops.put(f"queues/mail/dead/{awaited}", "backup"))
+    _gate(coord_command, "--item", awaited)
+    assert _take(coord_command, "--try") == ""
+    assert f"coord items {action} mail {awaited}" in _gate(coord_command)
+    assert coord_command("items", action, "mail", awaited).exit_code == 0
+    assert _take(coord_command, "--count", "0", "--try") == taken
+    again = coord_command("items", action, "mail", awaited)
+    assert (again.exit_code, "has no dead item" in again.stderr) == (1, True)

@@ -1,0 +1,144 @@
+"""Reads what keeps the items of a queue from being done, for commands, the doctor and the console.
+
+Nothing here writes, so no gate is opened. The cost does not grow with the number of waiting items.
+"""
+
+import shlex
+from collections.abc import Iterable
+from contextlib import suppress
+
+import msgspec
+
+from coord.client import ops
+from coord.errors import Misuse
+from coord.protocol.requests import SortOrder
+from coord.recipes.consumer import ConsumerDetails
+from coord.recipes.gates.awaited import Place, find_unfinished
+from coord.recipes.gates.gate import Opening
+from coord.recipes.gates.queue_gate import NAME
+from coord.recipes.gates.records import Declared, Explanation, all_of, decoded
+from coord.recipes.gates.watch import declared_gate
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.queue import Counts, Queue, id_text
+
+COMMAND_PREFIX = "queues/"  # where `coord items` has its queues by default
+SHOWN_MAX = 10
+
+
+class DeadItem(msgspec.Struct, frozen=True):
+    """A dead item, the cause of its last failure, and the commands that end this state."""
+
+    id: str
+    cause: str
+    revive_command: str
+    discard_command: str
+
+
+class Blocker(msgspec.Struct, frozen=True):
+    """An item that a gate has awaited, and that holds back the rest of its queue.
+
+    Attributes:
+        gate: the name of the gate.
+        item: the name or ID in the gate's condition.
+        id: the ID of the item.
+        place: where the item is.
+        dead: the details, if the item is dead.
+    """
+
+    gate: str
+    item: str
+    id: str
+    place: Place
+    dead: DeadItem | None = None
+
+    def __str__(self) -> str:
+        waits = f"the other items wait until {self.item} has succeeded; it is {self.place}"
+        if self.dead is None or not self.dead.revive_command:
+            return waits
+        return (
+            f"{waits}: {self.dead.cause}\n"
+            f"  try it again:        {self.dead.revive_command}\n"
+            f"  continue without it: {self.dead.discard_command}"
+        )
+
+
+class QueueStatus(msgspec.Struct, frozen=True):
+    """The state of a queue.
+
+    Attributes:
+        counts: the number of items in each state.
+        dead: the first `SHOWN_MAX` dead items.
+        gates: the stored gate and the declared gates of the consumers.
+        blockers: the unfinished items that any of its gates has awaited.
+    """
+
+    counts: Counts
+    dead: list[DeadItem]
+    gates: list[Explanation]
+    blockers: list[Blocker]
+
+
+async def read_queue_status(
+    client: KeyStore, prefix: bytes, details: Iterable[bytes] = ()
+) -> QueueStatus:
+    """Read the state of a queue. `details` are those of its consumers' declarations."""
+    queue = Queue(client, prefix)
+    first_dead = ops.get(queue.dead, prefix=True, limit=SHOWN_MAX, keys_only=True)
+    (found,) = (await client.txn(success=[first_dead])).replies
+    dead = [await _dead_item(queue, id_text(kv.key[len(queue.dead) :])) for kv in all_of(found)]
+    gates = []
+    blockers = []
+    for name in sorted({id_text(prefix + NAME), *filter(None, map(_own_gate, details))}):
+        key = name.encode(errors="surrogateescape")
+        reply = await client.txn(success=[ops.get(key + b"/declared"), ops.get(key + b"/open")])
+        declaration, latch = map(only, reply.replies)
+        if (declared := decoded(declaration, Declared)) is not None:
+            with suppress(Misuse):  # no consumer can use an invalid declaration either
+                gates.append(await declared_gate(client, key, declared).explain())
+        blockers += await blockers_of(client, name, decoded(latch, Opening), prefix)
+    return QueueStatus(await queue.counts(), dead, gates, blockers)
+
+
+async def blockers_of(
+    client: KeyStore, gate: str, opening: Opening | None, prefix: bytes
+) -> list[Blocker]:
+    """Return the unfinished items that an opening has awaited in the queue with this prefix."""
+    awaited = () if opening is None else opening.awaited
+    ours = [item for item in awaited if item.queue.encode() == prefix]
+    found = await find_unfinished(client, ours) if ours else None
+    blockers = []
+    for each in () if found is None else found[0]:
+        item = each.item
+        dead = await _dead_item(Queue(client, prefix), item.id) if each.place == "dead" else None
+        blockers.append(Blocker(gate, item.item, item.id, each.place, dead))
+    return blockers
+
+
+def item_command(action: str, prefix: bytes, item: str) -> str:
+    """Return the `coord items` command for an item; "" if no command can name this prefix."""
+    text = id_text(prefix)
+    parent, slash, name = text.removesuffix("/").rpartition("/")
+    if not name or not text.endswith("/"):
+        return ""
+    option = [] if parent + slash == COMMAND_PREFIX else [f"--prefix={parent}{slash}"]
+    separator = ["--"] if name.startswith("-") or item.startswith("-") else []
+    return shlex.join(["coord", "items", action, *option, *separator, name, item])
+
+
+async def _dead_item(queue: Queue, item: str) -> DeadItem:
+    tries = queue.tries(item)
+    last = only(await queue.client.get(tries, prefix=True, limit=1, sort_order=SortOrder.DESCEND))
+    return DeadItem(
+        item,
+        "" if last is None else last.value.decode(errors="replace"),
+        item_command("revive", queue.prefix, item),
+        item_command("discard", queue.prefix, item),
+    )
+
+
+def _own_gate(details: bytes) -> str:
+    try:
+        return msgspec.json.decode(details, type=ConsumerDetails).gate
+    except UNREADABLE:
+        return ""
