@@ -30,6 +30,7 @@ from coord.recipes.live import Take
 from coord.recipes.lock import Contender
 from coord.recipes.membership import Member
 from coord.recipes.monitor import ChangeKind, Handler
+from coord.recipes.partitions.held_item import Share
 from coord.recipes.parts.hold import Hold as AsyncHold
 from coord.recipes.parts.timer import Timer
 from coord.recipes.progress import Progress
@@ -180,7 +181,7 @@ class Config(View):
 class Consumer:
     """Takes items for one worker, under its session."""
     def __init__(
-        self, queue: Queue, /, session: Session, name: str, gate: object | None = ...
+        self, queue: Queue, /, session: Session, name: str, gate: object | QueueGate | None = ...
     ) -> None: ...
     @property
     def name(self) -> str: ...
@@ -278,9 +279,6 @@ class Gate:
     ) -> None: ...
     @property
     def condition(self) -> Condition: ...
-    @property
-    def knows_items(self) -> bool:
-        """Whether `claiming` has the IDs of named items, which `wait` and `passed` look up."""
     def claiming(self, claim: Claim) -> TxnOp:
         """Return a claim that takes the items this gate waited for first, then uses `claim`."""
     def empty(self, source: bytes) -> Compare:
@@ -296,7 +294,7 @@ class Gate:
     def explain(self) -> Explanation:
         """Return the progress of each part of the condition. Costs one round trip."""
     def force(self, by: str) -> Opening:
-        """Open the gate regardless of its condition. `by` says who did so."""
+        """Open the gate now, and stop waiting for its `Present` items. `by` says who did so."""
     def remove(self) -> None:
         """Delete the gate. Afterwards, it is treated as closed and undeclared."""
 
@@ -530,6 +528,29 @@ class NoticeBoard:
     def follow(self, bookmark: int = ...) -> Iterator[tuple[Notice, ...]]:
         """Yield the changes after `bookmark` in order, as they happen."""
 
+class Partitioner:
+    """Divides a set of items among live members, and runs this member's share."""
+    def __init__(
+        self,
+        client: Client | BlockingProxy,
+        /,
+        prefix: Text,
+        name: str,
+        *,
+        ttl: Duration | None = ...,
+    ) -> None: ...
+    @property
+    def held(self) -> Mapping[str, Share]:
+        """The items that this member holds, by name."""
+    def add(self, item: str, value: Text = ...) -> None:
+        """Add an item, or change its value."""
+    def remove(self, item: str) -> None:
+        """Remove an item. Its work is stopped."""
+    def stop(self) -> None:
+        """Make `run` return, after it has stopped the work and given up all items."""
+    def run(self, work: Callable[[Share], object]) -> None:
+        """Run as a member until stopped or cancelled. Retries during outages and permission errors."""
+
 class Presence:
     """Keeps a key in the store while this process is alive and inside the block."""
     def __init__(
@@ -597,6 +618,9 @@ class Queue:
     @property
     def idle(self) -> bytes:
         """The prefix of the wait queue of idle consumers."""
+    @property
+    def gate(self) -> QueueGate:
+        """The gate that is stored with this queue. All consumers obey it, once it is set."""
     def tries(self, item: str) -> bytes:
         """Return the prefix of the causes of an item's failed attempts: tries/ID/ATTEMPT."""
     def putting(self, body: Text, *, first: bool = ...) -> Put:
@@ -617,6 +641,25 @@ class Queue:
         """Count the items in each state, at one revision."""
     def revive(self, item: str) -> bool:
         """Return a dead item to its old place in the queue. Its attempts count from 0 again."""
+    def discard(self, item: str) -> bool:
+        """Delete a dead item and the causes of its failures. A gate no longer waits for it."""
+
+class QueueGate:
+    """The gate that is stored with a queue, and that all its consumers obey. See `Queue.gate`."""
+    def declare(self, condition: Condition) -> None:
+        """Close the queue until `condition` is met, unless it already has this gate."""
+    def set(self, condition: Condition) -> None:
+        """Close the queue until `condition` is met. This replaces an earlier gate, even if open."""
+    def remove(self) -> None:
+        """Remove the gate, which opens the queue."""
+    def force(self, by: str) -> bool:
+        """Open the gate now, and stop waiting for its `Present` items. `by` says who did so."""
+    def passed(self) -> bool:
+        """Return whether the gate is open or does not exist; open it if its condition is met."""
+    def wait(self) -> None:
+        """Wait until the gate is open or does not exist."""
+    def explain(self) -> Explanation | None:
+        """Return the progress of each part of the condition, or None if there is no gate."""
 
 class RWLock:
     """A distributed read-write lock. Its keys are NAME/read/LEASE and NAME/write/LEASE."""
