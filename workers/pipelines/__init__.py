@@ -13,6 +13,7 @@ Defining and starting:
 
 Running:
   plan                     decides the next step (no I/O)
+  retry_deadlines          ends the retries of a stage before the run's deadline (no I/O)
   chore, stepper, release  the steward carries it out, and enqueues the jobs of a stage
   cache, tally             the steward's copy of unfinished pipelines; the job counts of a stage
   gating/, stage_gates     read what the gates of stages wait for; follow it for the steward
