@@ -1,5 +1,6 @@
 """Reads the backlogs of schedules, pipelines and the steward."""
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
@@ -31,10 +32,20 @@ from coord.workers.pipelines.run import STAGE_ENDED, Run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.keys import KEPT_RUNS_MIN
+from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.scheduler.beat_queues import NEEDS_BEAT, is_beat_queue
 from coord.workers.schedules.store import Listed
 from coord.workers.timetable.intervals import read_fired
 from coord.workers.timetable.times import count_due_times, interval_start, iso
+
+DESCRIBED_MAX = 10  # for so many stalled pipelines of a schedule, the upstream history is read
+_FAIL_WITH_UPSTREAM = (
+    'to keep runs from piling up behind a failed one, give RunDone if_failed="fail"'
+)
+_BOUND_RETRIES = (
+    "if a failing job holds them up, bound its retries with no_retry_for or retry_for, or set"
+    ' overlap="allow"'
+)
 
 
 async def read_steward_backlogs(job_space: JobSpace, due_unix_ms: int | None) -> list[Backlog]:
@@ -137,6 +148,8 @@ async def _read_pending_backlog(job_space: JobSpace, listed: Listed, now: int) -
         return evolve(backlog, why="it is paused", remedy=fix(f"schedule resume {schedule.name}"))
     if not backlog.is_overdue(now):
         return backlog
+    if count > 1:
+        backlog = evolve(backlog, remedy=backlog.remedy + _name_bounding_option(schedule))
     history = await read_fired(
         job_space.client, job_space.places, schedule.name, state.firings - KEPT_RUNS_MIN
     )
@@ -149,6 +162,19 @@ async def _read_pending_backlog(job_space: JobSpace, listed: Listed, now: int) -
     window_ms = max(1, now - late_start_times[0])
     added = count_due_times(schedule.rule, late_start_times[0], now)
     return evolve(backlog, done=len(late_start_times) / window_ms, added=added / window_ms)
+
+
+def _name_bounding_option(schedule: Schedule) -> Remedy:
+    """Name the option without which the pending runs of a schedule can pile up, if there is one."""
+    pipeline = schedule.pipeline
+    if pipeline is None:
+        return (_BOUND_RETRIES,) if schedule.job.backoff.patient else ()
+    if any(
+        isinstance(leaf, RunDone) and leaf.if_failed == "wait" for leaf in pipeline.store_leaves
+    ):
+        return (_FAIL_WITH_UPSTREAM,)
+    is_patient = any(call.backoff.patient for stage in pipeline.stages for call in stage.calls)
+    return (_BOUND_RETRIES,) if is_patient else ()
 
 
 def advanced_unix_ms(run: Run) -> int:
@@ -202,9 +228,15 @@ async def read_stage_backlogs(
         )
         # In alerts, this finding takes the place of the reminders about the approvals.
         remedy = await _describe_approvals(pipelines, pipeline, run)
-        upstream, repair = await _describe_lost_upstream(job_space, spec, run)
+        siblings = idle_by_schedule[run.schedule]
+        is_described = pipeline in siblings[:DESCRIBED_MAX]
+        upstream, repair = (
+            await _describe_lost_upstream(job_space, spec, run) if is_described else ("", ())
+        )
         remedy += repair + see(f"pipeline show {pipeline}")
-        if run.schedule and not repair:
+        if upstream and len(siblings) > 1:
+            remedy += (_FAIL_WITH_UPSTREAM,)
+        if run.schedule and is_described and not repair:
             remedy += (f"after a deployment, coord pipeline retry {pipeline} updates its stages",)
         missing = await awaited_sources_text(job_space, pipeline, spec, run)
         return Backlog(
@@ -218,6 +250,9 @@ async def read_stage_backlogs(
     idle_runs = [
         id_and_run for id_and_run in runs.living if now - advanced_unix_ms(id_and_run[1]) >= DAY_MS
     ]
+    idle_by_schedule = defaultdict[str, list[str]](list)
+    for pipeline, run in idle_runs:
+        idle_by_schedule[run.schedule].append(pipeline)
     return list(filter(None, await with_each(idle_runs, read_backlog)))
 
 

@@ -1,6 +1,7 @@
 """Reads the backlogs of jobs that have started: those that run, keep failing or snooze."""
 
 from collections import defaultdict
+from collections.abc import Iterable
 
 from attrs import evolve
 
@@ -15,6 +16,7 @@ from coord.workers.doctor.backlog import (
 )
 from coord.workers.doctor.due_retries import DueRetries, read_due_retries
 from coord.workers.doctor.successes import Successes
+from coord.workers.jobs.families.membership import is_run_key
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job
@@ -27,6 +29,7 @@ from coord.workers.jobs.lifecycle.error_kinds import (
     last_failure,
 )
 from coord.workers.jobs.queries.error_groups import find_longest_retrying
+from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
 from coord.workers.overview.values import Overview
 from coord.workers.statistics.writer import SNOOZING_PATIENCE_MS, only_snoozes
@@ -79,7 +82,7 @@ async def read_started_backlogs(
         failing[function] |= retries.sample
     await successes.read(HOUR_MS if failing else 0)
     backlogs = [
-        backlog
+        _with_bounding_option(backlog, sample.values(), now)
         for function, sample in failing.items()
         if (backlog := _build_failing_backlog(sample, due_retries[function], overview, successes))
     ]
@@ -219,6 +222,19 @@ def _build_failing_backlog(
         return backlog
     success_rate = successes.rate(queue, job.name, min(age_ms, HOUR_MS), HOUR_MS)
     return evolve(backlog, done=success_rate, added=count / age_ms if success_rate else 0.0)
+
+
+def _with_bounding_option(backlog: Backlog, jobs: Iterable[Job], now_unix_ms: int) -> Backlog:
+    """Name the unique key with which the failing jobs that runs spawn would not pile up."""
+    runs = (run_of(job) for job in jobs if is_run_key(job._spawned_in) and not job.unique)
+    has_later_run = any(
+        0 < run.due_unix_ms - run.previous_unix_ms <= now_unix_ms - run.due_unix_ms
+        for run in filter(None, runs)
+    )
+    if backlog.count < 2 or not has_later_run:
+        return backlog
+    advice = 'if each run replaces the jobs of the last one, give them Unique(policy="replace")'
+    return evolve(backlog, remedy=(*backlog.remedy, advice))
 
 
 def _build_unanswered_backlog(job_id: JobId, job: Job, overview: Overview) -> Backlog:

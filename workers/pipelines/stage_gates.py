@@ -14,7 +14,7 @@ filled yet.
 from collections.abc import Callable
 from functools import partial
 
-from attrs import evolve
+from attrs import astuple, evolve
 
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.gates.condition_reads import Observation
@@ -109,26 +109,25 @@ class StageGates:
     def _narrow_triggers(
         self, all_triggers: list[Trigger], stages: list[Stage], observation: Observation
     ) -> list[Trigger]:
-        """Narrow the triggers on upstream outcomes to the one outcome that blocks each leaf.
+        """Narrow the triggers on upstream runs to those that concern the run that blocks each leaf.
 
-        Many runs of a backfill may be waiting, and each outcome would otherwise wake them all.
+        Many runs may be waiting, in a backfill or behind a failing schedule. Each start and end of
+        an upstream run would otherwise wake them all.
         """
         run_leaves = {
             leaf for stage in stages for leaf in leaves(stage.gate) if isinstance(leaf, RunDone)
         }
-        narrow_triggers = {
-            leaf: Trigger(
-                (self._places.run_outcomes(leaf.schedule),), key=observation.blocking.get(leaf, b"")
-            )
-            for leaf in run_leaves
-        }
-        broad_triggers = {Trigger(trigger.prefixes) for trigger in narrow_triggers.values()}
-        sorted_triggers = sorted(
-            narrow_triggers.values(), key=lambda trigger: (trigger.prefixes, trigger.key)
-        )
+        narrow_triggers = set()
+        for leaf in run_leaves:
+            key = observation.blocking.get(leaf, b"")
+            narrow_triggers |= {
+                Trigger((self._places.run_outcomes(leaf.schedule),), key=key),
+                Trigger((self._places.fired_runs(leaf.schedule),), is_for_requested_runs=bool(key)),
+            }
+        broad_triggers = {Trigger(trigger.prefixes) for trigger in narrow_triggers}
         return [
             *(trigger for trigger in all_triggers if trigger not in broad_triggers),
-            *sorted_triggers,
+            *sorted(narrow_triggers, key=astuple),
         ]
 
     def forget(self, pipeline: str) -> None:
