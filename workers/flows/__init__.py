@@ -38,7 +38,7 @@ Reading the application's code:
 In the worker process:
   messages       requests from the child process to its worker
   recorder       the worker's side: reads and writes under the claim of the job
-  child_retries  ends the default retries of children before the `total_limit` of their parent
+  child_retries  ends the default retries of children before the deadline of their parent
   older_children  finds the functions that share a child job without being recorded as its owners
   running_steps  the steps that a function is running now
   waker          wakes functions whose signals, jobs or fixes have arrived

@@ -1,4 +1,4 @@
-"""Ends the default retries of child jobs, so that their parent can react before its `total_limit`.
+"""Ends the default retries of child jobs, so that their parent can react before its deadline.
 
 This happens only while the parent waits for them. A deadline that was set at the enqueue would also
 end the retries of children that the parent never awaits, and that are meant to outlive it.

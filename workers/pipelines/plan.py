@@ -54,7 +54,7 @@ from coord.workers.pipelines import cause_codes
 from coord.workers.pipelines.data_versions import compare_version, record_versions
 from coord.workers.pipelines.gating.run_gates import needs_reading
 from coord.workers.pipelines.gating.stage_observation import StageObservation
-from coord.workers.pipelines.retry_deadlines import with_retry_ends
+from coord.workers.pipelines.retry_deadlines import with_deadlines
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED,
@@ -162,7 +162,7 @@ def advance(spec: Pipeline, run: Run, facts: Facts) -> Run:
         run_with_failures = _fail_fast(spec, _stop_if_needed(spec, run, facts), facts)
         next_run = _advance_stages(spec, _stop_if_needed(spec, run_with_failures, facts), facts)
         if next_run == run:
-            return with_retry_ends(spec, run)
+            return with_deadlines(spec, run)
         run = next_run
 
 

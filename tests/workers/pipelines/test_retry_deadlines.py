@@ -7,9 +7,10 @@ import pytest
 
 from coord.workers import App, Flow, Kit, PipelineBuilder
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL, level_of
+from coord.workers.jobs.job import Job, decode_job, encode_job
 from coord.workers.pipelines.run import Run, StageRun, decode_run, encode_run
 
-GOLDEN = Path(__file__).parents[2] / "golden" / "retry-deadlines-level-10.json"
+GOLDEN = Path(__file__).parents[2] / "golden" / "retry-deadlines-level-10.jsonl"
 
 
 @pytest.fixture(autouse=True)
@@ -91,6 +92,38 @@ def test_retries_end_before_the_next_run_cancels_the_pipeline(overlap, stage_opt
     assert (18 in night.attempts) == bool(reports)
 
 
+@pytest.mark.parametrize("is_child", [False, True])
+@pytest.mark.parametrize("deadline", ["timeout", "cancel_old"])
+def test_the_fallback_of_a_durable_function_runs_before_the_deadline(deadline, is_child):
+    night = Night()
+
+    @night.app.job
+    def fetch_or_report(flow: Flow) -> None:
+        try:
+            if is_child:
+                night.fetch.enqueue().result()
+            else:
+                flow.step(night.fetch.function)
+        except Exception:  # noqa: BLE001 - only the deadline shortens the retries for it
+            flow.step(night.report.function)
+
+    with night.kit as kit:
+        if deadline == "timeout":
+            builder = PipelineBuilder("night", timeout="20m")
+            builder.stage(fetch_or_report)()
+            night.app.pipelines.start(builder.build())
+        else:
+            night.app.schedule(
+                "night",
+                "*/20 * * * *",
+                fetch_or_report,
+                overlap="cancel_old",
+                covers="previous hour",
+            )
+        kit.advance(minutes=25)
+    assert night.reports == [18]
+
+
 def test_a_repair_restarts_the_retries_with_the_timeout():
     night = Night()
     with night.kit as kit:
@@ -104,7 +137,9 @@ def test_a_repair_restarts_the_retries_with_the_timeout():
 
 
 def test_the_deadlines_are_stored_as_in_the_golden_file_at_any_level():
-    stages = {"fetch": StageRun(_patience_end_unix_ms=9_100)}
-    run = Run("night", stages, 1_000, _next_run_unix_ms=10_000)
-    stored = GOLDEN.read_bytes().strip()
-    assert (encode_run(run), decode_run(stored), level_of(run)) == (stored, run, OLDEST_LEVEL)
+    stages = {"fetch": StageRun(_patience_end_unix_ms=9_100, _cancel_unix_ms=10_000)}
+    run = Run("night", stages, 1_000, _cancel_unix_ms=10_000)
+    job = Job("fetch", _cancel_unix_ms=10_000)
+    run_line, job_line = GOLDEN.read_bytes().splitlines()
+    assert (encode_run(run), decode_run(run_line), level_of(run)) == (run_line, run, OLDEST_LEVEL)
+    assert (encode_job(job), decode_job(job_line), level_of(job)) == (job_line, job, OLDEST_LEVEL)

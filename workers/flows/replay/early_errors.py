@@ -4,8 +4,9 @@ That happens in two cases, which are both declared by the program:
 
 - The step has failed for five minutes, and an `except` clause without `raise` names the class of
   its error; see `Handlers.answer`.
-- The function has a `total_limit`, and the step has used nine tenths of the time that was left at
-  its first failure. Any handler or undo then gets the rest.
+- The function has a deadline, and the step has used nine tenths of the time that was left at its
+  first failure. Any handler or undo then gets the rest. A deadline is a `total_limit`, the
+  `timeout` of the function's pipeline, or the next run of a schedule with `cancel_old`.
 
 An early error ends the retries only if the function acts on it, by making another call or by
 returning. If the function raises first, the error has *escaped*, and the step waits for its next
@@ -19,18 +20,22 @@ from itertools import takewhile
 from msgspec.structs import replace
 
 from coord.workers.flows.records import Record, Status
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.lifecycle.retry_time import end_before_deadline
 
 NAMED_ERROR_AFTER_MS = 300_000
 
 
-def last_attempt_unix_ms(since_unix_ms: int, deadline_unix_ms: int) -> int:
-    """Return when retries must end, to leave a tenth of the time until a `total_limit`."""
-    return deadline_unix_ms - (deadline_unix_ms - since_unix_ms) // 10
+def find_deadline_unix_ms(job: Job, now_unix_ms: int) -> int:
+    """Return when a function is ended from outside; 0 for never."""
+    # If the time of the cancel has passed, the schedule was paused or the job was retried since.
+    cancel_unix_ms = job._cancel_unix_ms if job._cancel_unix_ms > now_unix_ms else 0
+    return min(filter(None, (job.overdue_unix_ms(now_unix_ms), cancel_unix_ms)), default=0)
 
 
 def is_out_of_time(record: Record, deadline_unix_ms: int) -> bool:
-    """Tell whether a step's next attempt would leave no time to react before a `total_limit`."""
-    last_unix_ms = last_attempt_unix_ms(record.failing_since_unix_ms, deadline_unix_ms)
+    """Tell whether a step's next attempt would leave no time to react before a deadline."""
+    last_unix_ms = end_before_deadline(record.failing_since_unix_ms, deadline_unix_ms)
     return deadline_unix_ms > 0 and record.due_unix_ms >= last_unix_ms
 
 
