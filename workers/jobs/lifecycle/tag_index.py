@@ -14,9 +14,8 @@ from functools import lru_cache
 
 from coord.client import ops
 from coord.protocol.requests import DeleteRange, Put, TxnOp
-from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.states import State
 
 BUCKETS_MAX = 8  # of one job, so that its entries fit into every transaction
 ENTRY_BYTES = 256  # in a request, at most
@@ -50,15 +49,6 @@ def build_enqueue_ops(places: Places, queue: str, rank_digit: str, tags: Tags) -
 def build_put_ops(places: Places, job_id: JobId, tags: Tags, lease: int = 0) -> list[TxnOp]:
     """Build the entries of a job whose ID is known; `lease` is that of its outcome."""
     return [ops.put(key, lease=lease) for key in _keys_of(places, job_id, buckets_of(tags))]
-
-
-def build_end_ops(places: Places, job_id: JobId, job: Job, state: State, lease: int) -> list[TxnOp]:
-    """Build the operations that keep the entries of an ending job for as long as its outcome."""
-    if state is State.DEAD:
-        return []
-    if job.result_ttl_ms:
-        return build_put_ops(places, job_id, job.tags, lease)
-    return [*build_delete_ops(places, job_id, job.tags)]
 
 
 def build_delete_ops(

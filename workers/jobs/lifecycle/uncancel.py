@@ -6,7 +6,6 @@ from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.requests import Compare, TxnOp
 from coord.workers.jobs.calls import order
-from coord.workers.jobs.families import index as family_index
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.job import (
     ARGS_KEPT_BYTES_MAX,
@@ -19,8 +18,8 @@ from coord.workers.jobs.job import (
     own_args,
 )
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import partition_records, tag_index
 from coord.workers.jobs.lifecycle.error_kinds import build_index_error_op, is_retrying
+from coord.workers.jobs.lifecycle.indexes import indexes_of
 from coord.workers.jobs.lifecycle.transitions import (
     DueKind,
     PendingTxn,
@@ -78,7 +77,6 @@ def put_back(
     operations: list[TxnOp] = [
         ops.delete(queue_keys.done + item),
         *order.build_reenter_line_ops(places, job_id, job),
-        *tag_index.build_put_ops(places, job_id, job.tags),
     ]
     compare: tuple[Compare, ...] = ()
     if job.due_unix_ms > now_unix_ms:
@@ -98,16 +96,9 @@ def put_back(
         if job.unique_until_unix_ms:
             release = due_put(places, job.unique_until_unix_ms, job_id, DueKind.FORGET_UNIQUE)
             operations.append(ops.put(release.key, job.unique))
-    if job.group:
-        operations.append(ops.put(places.group_open(job.group) + encoded_id))
-        operations.append(ops.delete(places.group_ended(job.group) + encoded_id))
-        operations.append(ops.delete(places.group_kept(job.group) + encoded_id))
-    if job.partition:
-        operations.append(partition_records.record_retry(places, job_id, job))
-        operations.append(partition_records.delete_mark(places, job_id, job))
     operations += record_job_outcome(places, job_id, job, None)
-    if job._spawned_in:
-        operations.append(family_index.build_reopen_op(places, encoded_id, job))
+    for index in indexes_of(job):
+        operations += index.reopen(places, job_id, job)
     return PendingTxn(compare, tuple(operations))
 
 
@@ -118,14 +109,11 @@ def put_back_dead(places: Places, job_id: JobId, job: Job, outcome: bytes) -> Pe
         ops.put(queue_keys.dead + job_id.item.encode(), encode_job(job)),
         ops.put(queue_keys.done + job_id.item.encode(), outcome),
         build_index_error_op(places, job_id, job, State.DEAD),
-        *tag_index.build_put_ops(places, job_id, job.tags),
     ]
     if not job.skip_if_dead:
         operations += order.build_reenter_line_ops(places, job_id, job)
-    if job.group:
-        operations.append(ops.put(places.group_ended(job.group) + job_id.encode(), outcome))
-    if job.partition:
-        operations.append(partition_records.record_end(places, job_id, job, State.DEAD))
+    for index in indexes_of(job):
+        operations += index.restore_dead(places, job_id, job, outcome)
     return PendingTxn((), tuple(operations))
 
 

@@ -34,7 +34,6 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.admission.limit_units import units_of
-from coord.workers.jobs.families import index as family_index
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.limit_names import rule_names
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS
@@ -42,8 +41,9 @@ from coord.workers.jobs.fields.owners import new_entry, owner_of, with_owners
 from coord.workers.jobs.job import DAY_MS, Job, JobId, encode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import attempts, partition_records, tag_index
+from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.error_kinds import build_unindex_error_ops
+from coord.workers.jobs.lifecycle.indexes import INDEXES, indexes_of
 from coord.workers.jobs.lifecycle.transitions import (
     EMPTY_TXN,
     DueKind,
@@ -123,18 +123,12 @@ def can_stand_for(job: Job, other: Job) -> bool:
 def can_join(queue: str, waiting: Job, job: Job) -> bool:
     """Tell whether `job` can replace a waiting job in place, with the same index entries."""
 
-    def get_indexed_fields(candidate: Job) -> tuple[object, ...]:
+    def get_fixed_fields(candidate: Job) -> tuple[object, ...]:
         own_limits = limits_of(candidate, queue, queue_limited=False)
-        return (
-            candidate.name,
-            candidate.args.keys(),
-            candidate.group,
-            candidate.partition,
-            candidate._spawned_in,
-            own_limits,
-        )
+        return candidate.name, candidate.args.keys(), own_limits
 
-    return get_indexed_fields(waiting) == get_indexed_fields(job)
+    can_update_entries = all(index.can_update(waiting, job) for index in INDEXES)
+    return can_update_entries and get_fixed_fields(waiting) == get_fixed_fields(job)
 
 
 async def may_cost_more(job_space: JobSpace, admitted: Job, job: Job) -> bool:
@@ -202,9 +196,8 @@ def join(
             _unique_entry_key(places, job_id, job), with_owners(entry, owners) if owners else entry
         )
     )
-    if job.tags != waiting.tags:
-        operations += tag_index.build_delete_ops(places, job_id, waiting.tags, kept=job.tags)
-        operations += tag_index.build_put_ops(places, job_id, job.tags)
+    for index in INDEXES:
+        operations += index.update(places, job_id, waiting, job)
     is_later = kv.key.startswith(places.queue(job_id.queue).later)
     operations += build_unindex_error_ops(places, job_id, waiting, State.LATER) if is_later else []
     if not is_later:
@@ -236,22 +229,15 @@ def build_withdraw_txn(places: Places, waiting: JobStatus) -> PendingTxn:
     keys = [waiting.kv.key, _unique_entry_key(places, job_id, job)]
     for limit in job.limits:
         keys += (places.waiting(limit) + encoded_id, places.admitted(limit) + encoded_id)
-    if job.group:
-        keys.append(places.group_open(job.group) + encoded_id)
-    operations: list[TxnOp] = [
-        *map(ops.delete, keys),
-        *forget_left(places, job_id, waiting.kv, job),
-        *tag_index.build_delete_ops(places, job_id, job.tags),
-    ]
+    operations: list[TxnOp] = [*map(ops.delete, keys)]
+    operations += forget_left(places, job_id, waiting.kv, job)
     if waiting.state is State.LATER:
         operations.append(due_delete(places, job.due_unix_ms, job_id, DueKind.RUN))
         operations += build_unindex_error_ops(places, job_id, job, State.LATER)
     if job.expires_unix_ms:
         operations.append(due_delete(places, job.expires_unix_ms, job_id, DueKind.EXPIRE))
-    if job.partition:
-        operations.append(partition_records.delete_record(places, job_id, job))
-    if job._spawned_in:
-        operations += family_index.build_withdraw_ops(places, encoded_id, job)
+    for index in indexes_of(job):
+        operations += index.withdraw(places, job_id, job)
     unchanged = ops.modified(waiting.kv.key, "==", waiting.kv.mod_revision)
     return PendingTxn((unchanged, ops.missing(places.cancel(job_id))), tuple(operations))
 

@@ -27,7 +27,7 @@ from coord.workers.jobs.families.index import FamilyKeys, FanOut
 from coord.workers.jobs.fields.names import PIPELINE_GROUPS, SPAWNING_QUEUE
 from coord.workers.jobs.job import JobId, decode_job, encode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle.tag_index import buckets_of
+from coord.workers.jobs.lifecycle.indexes import indexes_of
 from coord.workers.jobs.operations.bulk_enqueue import build_foreach_ops
 from coord.workers.jobs.operations.enqueue import build_enqueue_txn, limited
 from coord.workers.jobs.operations.filling import filling_prefix
@@ -147,6 +147,5 @@ def _get_indexed_fields(new_job: NewJob) -> tuple[object, ...]:
     """Return the fields from which `transitions.enqueue` builds the index entries of a job."""
     job = new_job.job
     times = job.due_unix_ms, job.expires_unix_ms
-    family = job._spawned_in, job._lineage.is_background
-    tags = job.tags and buckets_of(job.tags)
-    return new_job.queue, new_job.priority, job.limits, job.group, times, family, tags
+    entries = {index: index.entry_fields(job) for index in indexes_of(job)}
+    return new_job.queue, new_job.priority, job.limits, times, entries

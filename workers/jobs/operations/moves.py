@@ -17,20 +17,20 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.workers.jobs.calls import order
-from coord.workers.jobs.families.index import build_move_op
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fleet.functions import Parameters, decode_functions, last_functions_key
 from coord.workers.jobs.job import Job, JobId, JobOutcome, encode_job, encode_outcome, rank
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import attempts, tag_index
+from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.error_kinds import (
     build_index_error_op,
     build_unindex_error_ops,
     is_retrying,
 )
+from coord.workers.jobs.lifecycle.indexes import indexes_of
 from coord.workers.jobs.lifecycle.transitions import (
     Due,
     DueKind,
@@ -175,8 +175,6 @@ def _build_move_txn(
     operations: list[TxnOp] = [
         ops.delete(status.kv.key),
         ops.delete(queue_keys.done + item),  # an old redirect, if the job moves back
-        *tag_index.build_delete_ops(places, old_id, job.tags),
-        *tag_index.build_put_ops(places, new_id, job.tags),
     ]
     operations += forget_left(places, old_id, status.kv, job)
     for limit in job.limits:
@@ -201,8 +199,8 @@ def _build_move_txn(
             operations.append(due_delete(places, unix_ms, old_id, kind))
             operations.append(due_put(places, unix_ms, new_id, kind))
     operations += [_build_unique_transfer_op(places, job, old_id, new_id)] if job.unique else []
-    if job._spawned_in:
-        operations.append(build_move_op(places, old_id, new_id, job))
+    for index in indexes_of(job):
+        operations += index.move(places, old_id, new_id, job)
     compare = (
         ops.modified(status.kv.key, "==", status.kv.mod_revision),
         # A cancel request or signal that arrived since the read would be lost under the old id.

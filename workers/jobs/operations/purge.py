@@ -28,8 +28,8 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fleet.functions import wanted_by
 from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
-from coord.workers.jobs.lifecycle import tag_index
 from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.lifecycle.indexes import INDEXES
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, purge_dead, retract_left
 from coord.workers.jobs.log_pages import delete_logs
 from coord.workers.jobs.operations.cancellation import WAITING, cancelled
@@ -357,7 +357,10 @@ async def _build_drop_txn(job_space: JobSpace, status: JobStatus, *, is_bare: bo
     if status.state is State.DEAD:
         return purge_dead(job_space.places, status.id, status.kv, status.job)
     unchanged = ops.modified(status.kv.key, "==", status.kv.mod_revision)
-    is_durable = status.ending is not None and status.ending.journal
-    journal = [ops.delete(FlowKeys(job_space.places, status.id).history)] if is_durable else []
-    tags = tag_index.build_delete_ops(job_space.places, status.id, status.tags)
-    return PendingTxn((unchanged,), (ops.delete(status.kv.key), *journal, *tags))
+    operations: list[TxnOp] = [ops.delete(status.kv.key)]
+    if outcome := status.ending:
+        if outcome.journal:
+            operations.append(ops.delete(FlowKeys(job_space.places, status.id).history))
+        for index in INDEXES:
+            operations += index.purge_outcome(job_space.places, status.id, outcome)
+    return PendingTxn((unchanged,), tuple(operations))

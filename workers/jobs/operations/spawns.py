@@ -29,12 +29,12 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
-from coord.workers.jobs.families import index as family_index
 from coord.workers.jobs.fields.fillings import clashes
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import partition_records, tag_index
+from coord.workers.jobs.lifecycle import tag_index
+from coord.workers.jobs.lifecycle.indexes import indexes_of
 from coord.workers.jobs.operations.debounce import can_stand_for
 from coord.workers.jobs.operations.enqueue import build_enqueue_txn, limited
 
@@ -106,14 +106,9 @@ def _build_pending_ops(places: Places, new: NewJob) -> list[TxnOp]:
         ops.put(job_prefix, encode_job(job), sequence=True),
         ops.put(places.spawns_of(job.unique) + id_prefix, policy, same_sequence=True),
         *order.build_enter_line_ops(places, job, id_prefix),
-        *tag_index.build_enqueue_ops(places, new.queue, priority_digit, job.tags),
     ]
-    if job.group:
-        operations.append(ops.put(places.group_open(job.group) + id_prefix, same_sequence=True))
-    if job._spawned_in:
-        operations.append(family_index.build_open_op(places, job, id_prefix))
-    if job.partition:
-        operations.append(partition_records.add_record(places, new.queue, job))
+    for index in indexes_of(job):
+        operations += index.enqueue(places, new.queue, priority_digit, job)
     return operations
 
 
@@ -203,13 +198,8 @@ def origin_of(places: Places, job_id: JobId, entry: KeyValue, job: Job) -> Origi
         ops.delete(key),
         ops.delete(entry.key),
         *order.build_leave_line_ops(places, job_id, job),
-        *tag_index.build_delete_ops(places, job_id, job.tags),
     ]
-    if job.group:
-        operations.append(ops.delete(places.group_open(job.group) + job_id.encode()))
-    if job._spawned_in:
-        operations.append(ops.delete(family_index.open_key(places, job, job_id.encode())))
-    if job.partition:
-        operations.append(partition_records.delete_record(places, job_id, job))
+    for index in indexes_of(job):
+        operations += index.withdraw(places, job_id, job)
     revision = entry.create_revision
     return Origin(job_id, (ops.modified(key, "==", revision),), tuple(operations), revision)
