@@ -52,6 +52,14 @@ async def change(actor: Actor) -> None:
             except CoordError as error:
                 actor.failed(error)
             await actor.think(8.0)
+        # A move would hide a missed change, so the last one comes when items have stopped moving.
+        await asyncio.sleep(_STILL_S)
+        keys = [ITEMS + item.encode() for item in NAMES if item != CURSOR]
+        try:
+            changes = [ops.txn([ops.exists(key)], [ops.put(key, "last")]) for key in keys]
+            await actor.client.txn(success=changes)
+        except CoordError as error:
+            actor.failed(error)
 
 
 async def belong(actor: Actor) -> None:

@@ -276,8 +276,12 @@ def test_two_leaders_at_once_are_noticed(monkeypatch: pytest.MonkeyPatch) -> Non
 
 @pytest.mark.campaign
 def test_work_begun_before_it_is_free_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    def stop(self: HeldItem) -> None:
+        self.is_stopping = True
+        asyncio.get_running_loop().call_later(0.2, self._interrupt)
+
+    monkeypatch.setattr(HeldItem, "stop", stop)
     monkeypatch.setattr(HeldItem, "has_ended", property(lambda self: self.is_stopping))
-    monkeypatch.setattr(HeldItem, "_on_done", lambda _, task: task.cancelled() or task.exception())
     _notices("parts: Tenure", "division", 20)
 
 
