@@ -2,8 +2,8 @@
 
     python -m benchmarks.recipes.proxy_latency --requests 3000
 
-There is one member, so the client of the proxy has no other member to connect to. Direct and proxied
-requests take turns, one at a time.
+There is one member, so the client of the proxy has no other member to connect to. Direct and
+proxied requests take turns, one at a time.
 """
 
 import asyncio
