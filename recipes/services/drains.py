@@ -20,7 +20,7 @@ from coord.recipes.errors import LastInstance
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.expiry import LeaseMaker
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.recipes.parts.timer import WallTimer
+from coord.recipes.parts.timer import Timer, WallTimer
 from coord.recipes.services.records import (
     Drain,
     decode_status,
@@ -53,7 +53,10 @@ class DrainPreview:
 class Drains:
     """The drains of one service, whose instances are the keys under `prefix`."""
 
-    def __init__(self, client: KeyStore, service: str, prefix: bytes) -> None:
+    def __init__(
+        self, client: KeyStore, service: str, prefix: bytes, timer: Timer | None = None
+    ) -> None:
+        self._timer = timer or WallTimer()
         self._client = client
         self._service = service
         self._prefix = prefix
@@ -116,7 +119,7 @@ class Drains:
                 raise LastInstance(detail)
             if duration_ms is not None and not lease:
                 lease = (await cast("LeaseMaker", self._client).grant(ttl=duration_ms / 1000)).lease
-            now_unix_ms = WallTimer().now_unix_ms()
+            now_unix_ms = self._timer.now_unix_ms()
             drain = Drain(
                 since_unix_ms=preview.existing.since_unix_ms if preview.existing else now_unix_ms,
                 until_unix_ms=None if duration_ms is None else now_unix_ms + duration_ms,

@@ -2,7 +2,7 @@
 
 A list must match the log at its revision. A lookup must return the state at some moment between its
 request and its answer. A balancer must choose listed instances, each as often as its policy
-requires.
+requires. A drained instance is not listed, and a drain always leaves another instance.
 """
 
 import asyncio
@@ -12,19 +12,22 @@ from contextlib import ExitStack
 
 import msgspec
 
-from coord.errors import CoordError, Unavailable
-from coord.protocol.model import KeyValue
+from coord.errors import CoordError, Refused, Unavailable
+from coord.protocol.model import EventKind, KeyValue
 from coord.recipes.balancer import Balancer, Policy
+from coord.recipes.parts.timer import WallTimer
 from coord.recipes.registry import Instance, Instances, Registry
+from coord.recipes.services.drains import Drains
 from simulation.cluster.violation import Violation
 from simulation.recipes.actor import Actor
 from simulation.recipes.cancellations import request_with_cancellations
 from simulation.recipes.hold_checks import Observations
 from simulation.recipes.journal import Lookup, Spread
-from simulation.recipes.key_history import state_at, states
+from simulation.recipes.key_history import in_order, state_at, states
 
 SERVICE = "shop"
 PREFIX = b"services/shop/"
+_DRAINS = b"coord.recipes/services/shop/drains/"
 _ADDRESSES = ("a:80", "b:80", "c:80", "d:80")
 _WEIGHTS = (1, 1, 2, 100)
 _SERVERS = "servers of the shop"
@@ -80,8 +83,27 @@ async def _call(actor: Actor) -> bool:
                 began_ms = actor.now_ms
                 listed_instances = await registry.lookup(SERVICE)
                 actor.journal.lookups.append(Lookup(began_ms, actor.now_ms, listed_instances))
+            if rng.random() < 0.1:
+                await _drain_or_undrain(actor)
         await instances.until(lambda: not instances.living)
         return True
+
+
+class _LoopTimer(WallTimer):
+    def now_unix_ms(self) -> int:
+        return int(1000 * asyncio.get_running_loop().time())
+
+
+async def _drain_or_undrain(actor: Actor) -> None:
+    drains = Drains(actor.client, SERVICE, PREFIX, _LoopTimer())
+    address = actor.rng.choice(_ADDRESSES)
+    if actor.rng.random() < 0.3:
+        await drains.remove(address)
+        return
+    try:
+        await drains.add(address, actor.ttl_ms, by=actor.name, reason="", force=False)
+    except Refused:  # it is not registered or the last one, or the drain's lease has expired
+        actor.count("drains refused")
 
 
 def _is_over(actor: Actor) -> bool:
@@ -126,7 +148,19 @@ def check_service(told: Observations) -> dict[str, int]:
         )
         if lookup.found not in during:
             raise Violation(f"registry: {lookup}, but that was true at no moment")
+    drains = [
+        event.kv
+        for event in in_order(told.events)
+        if event.kind is EventKind.PUT and event.kv.key.startswith(_DRAINS)
+    ]
+    for drain in drains:
+        before = _instances(state_at(truth, drain.mod_revision - 1))
+        after = _instances(state_at(truth, drain.mod_revision))
+        address = drain.key.removeprefix(_DRAINS).decode()
+        if (before and not after) or any(instance.address == address for instance in after):
+            raise Violation(f"registry: draining {address} of {before} has left {after}")
     return {
+        "instances drained": len(drains),
         "changes of the service": len(truth) - 1,
         "services looked up": len(told.journal.lookups),
         "calls spread": sum(len(spread.chosen) for spread in told.journal.spreads),
@@ -137,7 +171,8 @@ def check_service(told: Observations) -> dict[str, int]:
 
 
 def _instances(keys: Mapping[bytes, KeyValue]) -> tuple[Instance, ...]:
-    return tuple(msgspec.json.decode(kv.value, type=Instance) for _, kv in sorted(keys.items()))
+    values = (msgspec.json.decode(kv.value) for _, kv in sorted(keys.items()))
+    return tuple(msgspec.convert(value, Instance) for value in values if "drain" not in value)
 
 
 def _check_spread(spread: Spread) -> None:
