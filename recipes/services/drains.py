@@ -82,9 +82,10 @@ class Drains:
             )
             raise Refused(detail, ErrorCode.KEY_NOT_FOUND)
         if kv is not None and not marks_of(kv).drainable:
+            drain_key = self.key(address).decode(errors="replace")
             detail = (
                 f"the instance {address} of {self._service} cannot be drained. It must register "
-                f"with coord 0.14 or later, as a user who may read {self.key(address)!r}"
+                f"with coord 0.14 or later, as a user who may read {drain_key}"
             )
             raise Refused(detail)
         statuses = {
