@@ -304,13 +304,15 @@ class View:
         if not self._is_in_outage:
             return
         keys, revision = await self._mirror._read_any_member()
-        if self._is_in_outage and self._is_newer(revision):
+        if self._needs(revision):
             why = "the cluster has not answered yet, so the last state of one member is used"
             self._following.error = Unavailable(why)
             self._handle(self._mirror._replace(keys, revision))
 
-    def _is_newer(self, revision: int) -> bool:
-        """Tell whether keys at `revision` are at least as new as the present ones."""
+    def _needs(self, revision: int) -> bool:
+        """Tell whether the outage continues, and keys at `revision` are the newest available."""
+        if not self._is_in_outage:
+            return False
         if self._mirror.revision or self._loaded is None:
             return revision >= self._mirror.revision
         return self._loaded.revision is not None and revision >= self._loaded.revision

@@ -17,8 +17,8 @@ import asyncio
 import hashlib
 import logging
 import time
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from enum import StrEnum
 from types import TracebackType
 from typing import Protocol, Self
@@ -28,21 +28,22 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.capabilities import implements
 from coord.client.retrying import is_closed
+from coord.client.session import Session
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.process import forks as process
 from coord.protocol.folders import DECLARATIONS
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import LeaseKeepAliveReply, Txn
+from coord.protocol.requests import LeaseKeepAliveReply, Txn, TxnOp
 from coord.recipes.parts.expiry import LeaseMaker
-from coord.recipes.parts.interfaces import KeyStore, SessionStore, only
+from coord.recipes.parts.interfaces import KeptLease, KeyStore, SessionStore, only
 from coord.recipes.parts.liveness import liveness_session
 from coord.recipes.parts.paging import Pages
 
 KEPT_S = 7 * 86_400
 RENEWAL_S = 86_400
 RUNNING_TTL_S = 60  # a killed program counts as running for this long
-RETRY_S = 10
-REFUSED_RETRY_S = 3_600  # members log and count each denied request
+OUTAGE_PAUSE_S = 10
+REFUSED_PAUSE_S = 3_600  # members log and count each denied request
 TIMEOUT_S = 1.0  # the longest that a program waits for a declaration
 _DETAILS = b"details"
 _UNENDED = b"unended"
@@ -91,8 +92,8 @@ class Declaration:
     """Declares that this program uses a recipe.
 
     Inside `async with`, the program counts as running. Entering does not wait for the cluster. The
-    program has ended normally unless an `Exception` leaves the block, so cancellation and Ctrl-C
-    are normal ends. A recipe without a start and an end calls `refresh` instead.
+    program has ended normally unless an `Exception` leaves the block, so cancellation, Ctrl-C
+    and closing the client are normal ends. A recipe without a start and an end calls `refresh`.
 
     Args:
         client: sends the requests. Nothing is declared if it cannot manage leases.
@@ -119,7 +120,7 @@ class Declaration:
         """Store the declaration if that is due. Except once a day, this returns immediately."""
         if time.monotonic() < self._due_s or not implements(self._client, _Store):
             return
-        self._due_s = time.monotonic() + RETRY_S
+        self._due_s = time.monotonic() + OUTAGE_PAUSE_S
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 await self._store_details(self._client)
@@ -149,14 +150,12 @@ class Declaration:
         if task is None or self._pid != process.pid:
             return
         try:
-            async with asyncio.timeout(TIMEOUT_S):
+            async with self._briefly():
                 # Interrupting the first write could leave its lease behind, empty, for a week.
                 async with self._storing:
                     task.cancel()  # it closes its session concurrently with the next request
                 if self._running_key and not isinstance(error, Exception):
                     await self._record_end()
-        except (CoordError, TimeoutError) as failure:
-            log.debug("cannot record the end of %r: %r", self._folder, failure)
         finally:
             self._running_key = b""
             if not task.cancelling():
@@ -177,19 +176,46 @@ class Declaration:
             lease = await self._store_details(client)
         async with liveness_session(client, RUNNING_TTL_S * 1000) as session:
             self._running_key = self._folder + _RUNNING + b"%x" % session.lease
-            while not session.lost.is_set():
-                await client.txn(
-                    success=[
-                        # Again, because another program may have just superseded the details.
-                        ops.put(self._folder + _DETAILS, self._details, lease=lease),
-                        ops.put(self._folder + _UNENDED, lease=lease),
-                        ops.put(self._running_key, lease=session.lease),
-                    ]
-                )
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(RENEWAL_S):
-                        await session.lost.wait()
-                lease = await self._store_details(client)
+            with self._ending_before_close(session):
+                while not session.lost.is_set():
+                    await client.txn(success=self._start_steps(lease, session))
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(RENEWAL_S):
+                            await session.lost.wait()
+                    lease = await self._store_details(client)
+
+    def _start_steps(self, lease: int, session: KeptLease) -> list[TxnOp]:
+        return [
+            # Again, because another program may have just superseded the details.
+            ops.put(self._folder + _DETAILS, self._details, lease=lease),
+            ops.put(self._folder + _UNENDED, lease=lease),
+            ops.put(self._running_key, lease=session.lease),
+        ]
+
+    @contextmanager
+    def _ending_before_close(self, session: KeptLease) -> Iterator[None]:
+        """Record a normal end if the client is closed first, as it is when a program exits."""
+
+        async def end() -> None:
+            async with self._briefly():
+                await self._record_end()
+
+        if isinstance(session, Session):
+            session._before_close = end
+        try:
+            yield
+        finally:
+            if isinstance(session, Session):
+                session._before_close = None
+
+    @asynccontextmanager
+    async def _briefly(self) -> AsyncIterator[None]:
+        """End the block after `TIMEOUT_S`, or at an error of the cluster."""
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                yield
+        except (CoordError, TimeoutError) as error:
+            log.debug("cannot record the end of %r: %r", self._folder, error)
 
     async def _store_details(self, client: _Store) -> int:
         """Write the details or renew their lease, and return that lease."""
@@ -218,14 +244,14 @@ class Declaration:
 
         # The key is deleted in the same step, so that programs which end together have a last one.
         is_counted = ops.exists(self._running_key)
-        steps = [end_if_running(1), ops.delete(self._running_key)]
+        steps: list[TxnOp] = [end_if_running(1), ops.delete(self._running_key)]
         await self._client.txn([is_counted], steps, [end_if_running(0)])
 
     def _pause_after(self, error: Exception) -> int:
         """Log a failed attempt, and return the seconds until the next one."""
         log.debug("cannot write the declaration %r yet: %r", self._folder, error)
         is_denied = isinstance(error, CoordError) and error.code is ErrorCode.PERMISSION_DENIED
-        return REFUSED_RETRY_S if is_denied or isinstance(error, Misuse) else RETRY_S
+        return REFUSED_PAUSE_S if is_denied or isinstance(error, Misuse) else OUTAGE_PAUSE_S
 
 
 async def read_declarations(client: KeyStore, prefix: bytes) -> list[Declared]:

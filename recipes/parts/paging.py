@@ -124,6 +124,7 @@ async def read_keys(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | 
 
 async def ask(client: KeyStore, op: Range, *, serializable: bool = False) -> RangeReply:
     """Read a range with all its options. A `serializable` read may be stale."""
-    return await client.get(
-        op.key, **options(op), **({"serializable": True} if serializable else {})
-    )
+    arguments = options(op)
+    if serializable:  # not part of `KeyStore`, so only views that start during an outage need it
+        arguments["serializable"] = True
+    return await client.get(op.key, **arguments)
