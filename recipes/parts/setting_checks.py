@@ -14,9 +14,9 @@ from attrs import frozen
 
 from coord.errors import ErrorCode, Refused
 from coord.protocol.folders import DECLARATIONS
-from coord.recipes.mirror import read_all
 from coord.recipes.parts.declarations import Declared, RecipeKind, decode_declarations
 from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.setting_declarations import DeclaredConfig, DeclaredSetting
 
 SIMILARITY_MIN = 0.75  # two swapped letters of four
@@ -75,13 +75,14 @@ class SettingChecks:
         folders = [prefix[: slash.end()] for slash in re.finditer(rb"/(?=.)", prefix)]
         declarations: list[Declared] = []
         for start in (prefix, *(folder + b"\0" for folder in folders)):
+            pages = Pages(client, DECLARATIONS + start, limit=1_000)
             try:
-                kvs, _ = await read_all(client, DECLARATIONS + start, prefix=True)
+                kvs = [kv async for page in pages for kv in page.kvs]
             except Refused as error:
                 if error.code is not ErrorCode.PERMISSION_DENIED:
                     raise
             else:
-                declarations += decode_declarations(kvs.values())
+                declarations += decode_declarations(kvs)
         return cls(prefix, declarations)
 
     def check(self, name: str, value: bytes) -> Verdict:
