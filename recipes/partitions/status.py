@@ -52,12 +52,13 @@ async def read_partition_status(client: KeyStore, prefix: bytes) -> PartitionSta
         [MemberStatus(name, lease, held[lease]) for name, lease in members],
         {item: item_text(kv.value) for item, kv in sorted(view.claims.items())},
         sorted(view.items.keys() - view.claims.keys()),
-        {item: _failure(kv) for item, kv in sorted(view.errors.items())},
+        {item: decode_failure(kv) for item, kv in sorted(view.errors.items())},
         revision,
     )
 
 
-def _failure(kv: KeyValue) -> Failure:
+def decode_failure(kv: KeyValue) -> Failure:
+    """Return the failure in a key under errors/, with a placeholder if it is unreadable."""
     try:
         return msgspec.json.decode(kv.value, type=Failure)
     except UNREADABLE:

@@ -16,6 +16,7 @@ SOME_JOB = "mail:500000000000000220000"
 VALUES = {
     "origin.day": "2026-01-07",
     "recipe.options": "--like worker",
+    "instance": "search 10.0.0.7:80",
     "setting": "shop discount",
 }
 

@@ -43,10 +43,14 @@ Jobs:
   disk_usage       the job functions whose data fills a disk
   relays           what the relays of outboxes report, and the findings about that
 
+Recipes:
+  declared_recipes  reads which recipes programs use
+  recipe_findings   dead items, failing partition items, and services without a usable instance
+  setting_findings  settings that running programs reject or ignore
+
 Configuration:
   protection_findings  security options that are off although they would help
   import_failures      workers that could not import their application
   role_findings        roles that are outdated or lack a permission
-  setting_findings     settings whose stored value running programs reject
   shared_names         job functions that two applications declare under the same name
 """

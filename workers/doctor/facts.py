@@ -26,6 +26,7 @@ from coord.workers.doctor.import_failures import ImportFailure, read_import_fail
 from coord.workers.doctor.isolation import Isolation
 from coord.workers.doctor.partial_runs import find_partial_runs
 from coord.workers.doctor.protection_findings import find_protection_findings
+from coord.workers.doctor.recipe_findings import find_recipe_findings
 from coord.workers.doctor.relays import RelayReport, read_reports
 from coord.workers.doctor.run_backlogs import (
     read_schedule_backlogs,
@@ -70,6 +71,7 @@ READS = 5  # number of reads to time, one after another
 
 READING_CHECKS: dict[str, Callable[[JobSpace, Overview], Awaitable[Iterable[Finding]]]] = {
     "partial_runs": find_partial_runs,
+    "recipes": find_recipe_findings,
     "settings": find_setting_findings,
     "shared_names": find_shared_names,
     "vanished_items": find_vanished_items,

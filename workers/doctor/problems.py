@@ -30,6 +30,7 @@ WRITTEN_AT_ONCE = 200
 EVENTS = frozenset(
     {
         "dead",
+        "dead_items",
         "failed",
         "missed",
         "expired",

@@ -6,12 +6,15 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from coord.doctor.finding import Finding, Subject, note
 from coord.protocol.model import KeyValue
 from coord.recipes.mirror import read_all
+from coord.recipes.parts.declarations import RecipeKind
 from coord.workers.builds.reports import Builds
+from coord.workers.doctor.declared_recipes import DeclaredRecipes
 from coord.workers.doctor.role_findings import (
     RoleFacts,
     read_roles,
     role_findings,
     unwatched_builds,
+    unwatched_recipes,
 )
 from coord.workers.functions.catalog import read_catalog
 from coord.workers.jobs.fleet.functions import KnownFunctions
@@ -29,9 +32,11 @@ async def find_protection_findings(
     roles = await read_roles(store.client, store.places)
     published = (await read_catalog(store.client, store.places)).published
     rules, _ = await read_all(store.client, store.places.rules, prefix=True)
+    recipes = await DeclaredRecipes.read(store.client) if roles.needs_log_ins else DeclaredRecipes()
     return (
         *role_findings(roles, store.places),
         *unwatched_builds(roles, store.places, builds),
+        *unwatched_recipes(roles, store.places, list(recipes.by_prefix(*RecipeKind))),
         *protection_findings(published, roles, store.places, rules, has_outbox=has_outbox),
     )
 

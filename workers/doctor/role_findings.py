@@ -14,6 +14,7 @@ from coord.client.ops import prefix_end
 from coord.doctor.finding import Finding, Subject, error, note, warning
 from coord.recipes.builds.status import LISTED
 from coord.workers.builds.reports import Builds
+from coord.workers.doctor.declared_recipes import key_text, may_read_prefix
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.roles.renewal import Renewal, RoleComparison, job_spaces, renewal
@@ -33,6 +34,11 @@ class RoleFacts:
     roles: Sequence[Renewal] = ()
     needs_log_ins: bool = False
     is_complete: bool = True
+
+    @property
+    def granted(self) -> dict[str, Sequence[Permission]]:
+        """The present permissions of each role."""
+        return {each.before.name: each.before.permissions for each in self.roles}
 
     def of_kind(self, kind: str, places: Places) -> dict[str, RoleRecipe]:
         """Return the recipes of the roles of one ready-made kind in a space."""
@@ -95,9 +101,7 @@ def role_findings(facts: RoleFacts, places: Places) -> Iterator[Finding]:
             )
             text = "is not isolated: it can take the unique keys, order keys and groups of other"
             yield note(Subject("role", name), f"{text} queues; to prevent that, run {isolate}")
-    granted = {
-        role_renewal.before.name: role_renewal.before.permissions for role_renewal in facts.roles
-    }
+    granted = facts.granted
     for user in facts.users:
         if ROOT not in user.roles:
             permissions = [*granted.get(name, ()) for name in user.roles]
@@ -109,9 +113,7 @@ def unwatched_builds(facts: RoleFacts, places: Places, builds: Builds) -> Iterat
     listed = [build.prefix for build in builds.reports if not build.function]
     if not (facts.needs_log_ins and listed):
         return
-    granted = {
-        role_renewal.before.name: role_renewal.before.permissions for role_renewal in facts.roles
-    }
+    granted = facts.granted
     worker_roles = facts.of_kind("worker", places)
     for user in facts.users:
         role = next((name for name in user.roles if name in worker_roles), None)
@@ -122,13 +124,37 @@ def unwatched_builds(facts: RoleFacts, places: Places, builds: Builds) -> Iterat
             if not permission_set.may_read(prefix, prefix_end(prefix)):
                 builds_text = "any build" if prefix == LISTED else "that build"
                 text = (
-                    f"may not read {_decode_key(prefix)}, "
-                    "so its workers have no metrics or alerts for"
+                    f"may not read {key_text(prefix)}, so its workers have no metrics or alerts for"
                 )
                 grant = shlex.join(
-                    ("coord", "role", "grant", role, "read", "--prefix", _decode_key(prefix))
+                    ("coord", "role", "grant", role, "read", "--prefix", key_text(prefix))
                 )
                 yield note(Subject("user", user.name), f"{text} {builds_text}; run {grant}")
+
+
+def unwatched_recipes(
+    facts: RoleFacts, places: Places, prefixes: Sequence[bytes]
+) -> Iterator[Finding]:
+    """Yield a note for each user of `coord alerts` that may not read some declared recipes."""
+    granted = facts.granted
+    for user in facts.users:
+        role = next(
+            (
+                name
+                for name in user.roles
+                if any(permission.key == places.alerts for permission in granted.get(name, ()))
+            ),
+            None,
+        )
+        if role is None or ROOT in user.roles:
+            continue
+        permission_set = PermissionSet([*granted.get(name, ()) for name in user.roles])
+        if unread := [prefix for prefix in prefixes if not may_read_prefix(permission_set, prefix)]:
+            first = key_text(unread[0])
+            others = f" and {len(unread) - 1:,} more" if unread[1:] else ""
+            grant = shlex.join(("coord", "role", "grant", role, "read", "--prefix", first))
+            text = f"may not read the recipe {first}{others}, so it sends no alerts for it"
+            yield note(Subject("user", user.name), f"{text}; run {grant}")
 
 
 def _check_user(
@@ -151,11 +177,11 @@ def _check_user(
     about = Subject("user", user.name)
     if not permission_set.may_read(places.quotas, prefix_end(places.quotas)):
         role = shlex.quote(user.roles[0]) if len(user.roles) == 1 else "ROLE"
-        grant = f"coord role grant {role} read --prefix {shlex.quote(_decode_key(places.quotas))}"
+        grant = f"coord role grant {role} read --prefix {shlex.quote(key_text(places.quotas))}"
         yield error(about, f"may not read the quotas, so it cannot add or run jobs; run {grant}")
     optional = (places.subscriptions, places.errors)
     if unreadable_prefixes := [
-        _decode_key(prefix)
+        key_text(prefix)
         for prefix in optional
         if not permission_set.readable(prefix, prefix_end(prefix))
     ]:
@@ -164,7 +190,3 @@ def _check_user(
             about,
             f"may not read {' and '.join(unreadable_prefixes)}, so {text}; use a built-in role",
         )
-
-
-def _decode_key(key: bytes) -> str:
-    return key.decode(errors="backslashreplace")
