@@ -47,9 +47,11 @@ from coord.recipes.parts.waits import while_kept
 
 AT_ONCE = 64  # claims requested or given up concurrently
 SICK_S = 30.0  # a member leaves if all its items fail for this long, while others work
-# A division goes through all items. Without a pause in proportion to their number, adding items
-# one by one would take quadratic time.
+# A division goes through all items. Without a pause in proportion to their number, and to the time
+# that it took on this machine, adding items one by one would take quadratic time.
 DIVISION_PAUSE_S_PER_ITEM = 50e-6
+DIVISION_PAUSE_FACTOR = 20
+DIVISION_PAUSE_S_MAX = 5.0
 UNPAUSED_ITEMS_MAX = 200
 
 log = logging.getLogger("coord")
@@ -226,10 +228,14 @@ class Partitioner:
     def _concerned(self, view: PartitionView, revision: int) -> list[str]:
         """Divide if that is due, and return the items that may need an action."""
         loop = asyncio.get_running_loop()
-        if not view.is_divided and loop.time() >= self._division_due_s:
+        if not view.is_divided and (began_s := loop.time()) >= self._division_due_s:
             view.divide()
             if len(view.items) > UNPAUSED_ITEMS_MAX:
-                self._division_due_s = loop.time() + len(view.items) * DIVISION_PAUSE_S_PER_ITEM
+                pause_s = max(
+                    len(view.items) * DIVISION_PAUSE_S_PER_ITEM,
+                    (loop.time() - began_s) * DIVISION_PAUSE_FACTOR,
+                )
+                self._division_due_s = loop.time() + min(pause_s, DIVISION_PAUSE_S_MAX)
         concerned = view.concerned() | self._changed
         self._changed = set()
         self._has_changed.clear()
