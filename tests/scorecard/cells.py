@@ -1,94 +1,42 @@
-"""Scores the cells of the scorecard, and compares them with those in `results.txt`.
-
-A cell is named PROGRAM/SITUATION. Its line in that file has the figures that are not zero, and an
-example for each broken invariant and each trade; see `judge`.
-"""
+"""The cells of the scorecard. A cell is named PROGRAM/SITUATION."""
 
 import logging
-from collections.abc import Mapping
-from pathlib import Path
+from types import ModuleType
 
-from tests.scorecard.judge import ON_TIME, Judge, Score
+from coord.workers.testing.kit_log import words_to_logging
+from tests.scorecard.judge import Faults, Judge
 from tests.scorecard.play import play
-from tests.scorecard.programs import PROGRAMS
-from tests.scorecard.situations import MINUTE, SITUATIONS
+from tests.scorecard.program import Program
+from tests.scorecard.programs import durable_functions, gates, jobs, pipelines, schedules
+from tests.scorecard.situations import SITUATIONS, Situation
 
-RESULTS = Path(__file__).with_name("results.txt")
-CELLS = [
-    f"{program_name}/{situation_name}"
-    for program_name, program in PROGRAMS.items()
-    for situation_name, situation in SITUATIONS.items()
-    if not situation.trait or situation.trait in program.traits
-]
-GROUPS = {
-    "jobs": ("plain_jobs", "order_key", "order_skip", "unique_keep", "debounce", "limit", "batch"),
-    "schedules": (
-        "hourly_poll", "hourly_covers", "hourly_spawn", "daily_day", "daily_message", "daily_pair",
-    ),
-    "stopping_pipelines": (
-        "pipe_stop", "pipe_message", "failure_stage", "pipe_awaited", "pipe_unique",
-    ),
-    "tolerant_pipelines": ("pipe_continue", "gate_partitions", "gate_drained"),
-    "durable_functions": ("flow_undo", "flow_fallback", "flow_catch_all", "flow_fan_out"),
-}  # fmt: skip
-"""The programs of each test file. CI runs files in parallel, so they take about equally long."""
-_TOLERANCES = {
-    "missing": 0,
-    "wrong": 0,
-    "repeated": 0,
-    "delay": ON_TIME // MINUTE,
-    "recovery": ON_TIME // MINUTE,
-}
+PROGRAM_MODULES = (jobs, schedules, pipelines, gates, durable_functions)
 
 
-def score_cell(cell: str) -> Score:
-    program, situation = cell.split("/")
+def _find_programs(*modules: ModuleType) -> dict[str, Program]:
+    members = (member for module in modules for member in vars(module).items())
+    return {name: value for name, value in members if isinstance(value, Program)}
+
+
+def list_cells(*modules: ModuleType) -> list[str]:
+    """Return the cells of the programs in some modules."""
+    programs = _find_programs(*modules)
+    return [f"{name}/{situation}" for name in programs for situation in programs[name].situations]
+
+
+PROGRAMS = _find_programs(*PROGRAM_MODULES)
+CELLS = list_cells(*PROGRAM_MODULES)
+
+
+def find_faults(program: Program, situation: Situation) -> Faults:
     logging.disable()  # formatting the tracebacks would take much of the time
     try:
-        return Judge(play(PROGRAMS[program], SITUATIONS[situation])).score()
+        with words_to_logging():
+            return Judge(play(program, situation)).find_faults()
     finally:
         logging.disable(logging.NOTSET)
 
 
-def find_regressions(old: Score, new: Score) -> list[str]:
-    """Describe each respect in which a cell has become worse."""
-    return [
-        *(f"breaks {label}: {new.labels[label]}" for label in sorted(new.broken - old.broken)),
-        *(
-            f"{figure} rises from {getattr(old, figure)} to {getattr(new, figure)}"
-            for figure, tolerance in _TOLERANCES.items()
-            if getattr(new, figure) > getattr(old, figure) + tolerance
-        ),
-    ]
-
-
-def format_line(cell: str, score: Score) -> str:
-    figures = (f"{name}={value}" for name in _TOLERANCES if (value := getattr(score, name)))
-    summary = " ".join([f"{cell:22}", "FAILS" if score.broken else "holds", *figures])
-    return " | ".join([summary, *map(" ".join, sorted(score.labels.items()))])
-
-
-def parse_line(line: str) -> tuple[str, Score]:
-    summary, *examples = line.split(" | ")
-    cell, _, *figures = summary.split()
-    values = {name: int(value) for name, value in (figure.split("=") for figure in figures)}
-    return cell, Score(dict(example.split(" ", 1) for example in examples), **values)
-
-
-def read_results() -> dict[str, Score]:
-    return dict(map(parse_line, RESULTS.read_text().splitlines()))
-
-
-def write_results(scores: Mapping[str, Score]) -> None:
-    lines = (format_line(cell, scores[cell]) for cell in CELLS if cell in scores)
-    RESULTS.write_text("".join(f"{line}\n" for line in lines))
-
-
-def select_cells(group: str) -> list[str]:
-    return [cell for cell in CELLS if cell.partition("/")[0] in GROUPS[group]]
-
-
-def check_cell(cell: str) -> None:
-    """Fail if a cell is worse than its recorded result."""
-    regressions = find_regressions(read_results()[cell], score_cell(cell))
-    assert not regressions, f"{cell}: {'; '.join(regressions)}"
+def score_cell(cell: str) -> Faults:
+    program, situation = cell.split("/")
+    return find_faults(PROGRAMS[program], SITUATIONS[situation])

@@ -1,257 +1,258 @@
-"""Compares a program's effects with its intents. It does not know which program has run.
+"""Compares a program's effects with its intents. It knows neither the program's code nor coord's.
 
-The invariants:
-
-I0  Without trouble, each effect happens once and on time, and the doctor reports nothing. In any
-    situation, an effect follows those that it needs, and repeats only if its own call has raised.
-I1  A failing job delays unrelated work by about five minutes at most.
-I2  A short outage changes no result. Nor does one of several hours, unless the program tolerates
-    failures, or a later run replaces an earlier one.
-I3  The doctor reports work that is left undone. A failing call is not repeated after a day. If it
-    fails with the application's own class, its undo runs.
-I4  After an absence of workers, the latest scheduled time runs last. Each enqueued job and each
-    period of `covers` runs once, and other missed times can be backfilled. A pause sends nothing
-    afterwards.
-I5  Of two inputs with one key, the newer is never dropped or overwritten for the older.
-
-No system can avoid both harms of these two trades, so a cell that makes one of them still holds:
-
-T1  In a long outage, a tolerant program either waits, or continues without some results.
-T2  A failure stage either starts hours after a bad input, or also starts in a long outage.
+A cell gets the worst verdict of its faults. `Fault` says what each of them means.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
+from enum import Enum, StrEnum
 from math import inf
 
-from attrs import define, field
-
-from tests.scorecard.situations import DAY, HOUR, MINUTE, TROUBLE_BEGINS, ServiceError, Trouble
-from tests.scorecard.world import Intent, World
+from tests.scorecard.program import PATIENCE
+from tests.scorecard.situations import DAY, HOUR, MINUTE, ServiceError, Trouble
+from tests.scorecard.world import Effect, Intent, World
 
 ON_TIME = 6 * MINUTE
-WAIT_PER_BAD_PREDECESSOR = 10 * MINUTE
-SHORT_OUTAGE = 4 * MINUTE
-SURVIVABLE_OUTAGE = 5 * HOUR
-GIVEN_UP_AFTER = 8 * HOUR  # the default retries are over by then
-UNAVOIDABLE = ""  # in place of an invariant or trade
+HANDLER_DELAY = 5 * MINUTE  # a step is retried for so long before a named error reaches `except`
+GIVING_UP_TIME = 3 * HOUR  # by this time after a program's patience, its retries have ended
+CALLS_FACTOR_MAX = 3
+LONGEST_WAIT = 10 * MINUTE  # of the documented backoff
 
 
-@define
-class Score:
-    """The result of one cell.
+class Verdict(Enum):
+    """From the worst to the best. Any harm is worse than all delays, so they are never added up."""
 
-    Attributes:
-        labels: the broken invariants and the trades, each with its first example.
-        missing, wrong, repeated: numbers of effects.
-        delay: the longest wait of work that needed no failing job, in minutes.
-        recovery: the minutes from the end of the trouble until the work that it held up was done.
+    HARM = "HARM"
+    SILENT = "SILENT"
+    LATE = "late"
+    HOLDS = "holds"
+
+
+class Fault(StrEnum):
+    """What can be wrong in a cell. A *temporary* failure ends within `Program.patience`."""
+
+    LOST = "lost"
+    """An effect never happens, although its input works or fails only temporarily.
+
+    It does not matter whether the doctor reports the dead job.
+    """
+    UNTOLD = "untold"
+    """An effect needs a repair or a backfill, and the doctor reports nothing."""
+    PARTIAL = "partial"
+    """A result lacks an input that it needs, or one that fails only temporarily."""
+    WRONG = "wrong"
+    """Something happens that nobody has asked for."""
+    UNDO = "undo"
+    FALLBACK = "fallback"
+    ALARM = "alarm"
+    """Such a reaction runs for a temporary failure, and the program has not named its error."""
+    ORDER = "order"
+    """An effect begins before an older one with the same key has ended."""
+    REPEATED = "repeated"
+    """An effect is repeated after it has succeeded, or after more than a day of failures."""
+    CALLS = "calls"
+    """A failing input gets more than three times the calls of the documented backoff."""
+    NEEDLESS_WAIT = "needless wait"
+    """An effect is late although nothing fails, or although the program has declared the error."""
+    FALSE_ALARM = "false alarm"
+    """The doctor reports a problem although there is none. It could then excuse any wait."""
+    SILENT = "silent"
+    """An effect is held up for more than six minutes, and the doctor reports nothing meanwhile."""
+    LATE = "late"
+    """An effect happens more than six minutes after it became possible, or waits for a person.
+
+    The doctor reports a problem meanwhile. A reported wait that nothing could shorten is no fault.
     """
 
-    labels: dict[str, str] = field(factory=dict)
-    missing: int = 0
-    wrong: int = 0
-    repeated: int = 0
-    delay: int = 0
-    recovery: int = 0
-
     @property
-    def broken(self) -> set[str]:
-        return {label for label in self.labels if label.startswith("I")}
+    def verdict(self) -> Verdict:
+        return {Fault.SILENT: Verdict.SILENT, Fault.LATE: Verdict.LATE}.get(self, Verdict.HARM)
+
+
+type Faults = dict[Fault, str]
+"""The faults of a cell, each with its first example."""
+
+
+def give_verdict(faults: Iterable[Fault]) -> Verdict:
+    verdicts = (fault.verdict for fault in faults)
+    return min(verdicts, key=list(Verdict).index, default=Verdict.HOLDS)
 
 
 class Judge:
-    """Computes the `Score` of a world that has been played."""
+    """Finds the faults in a world that has been played."""
 
     def __init__(self, world: World) -> None:
         self._world = world
         self._situation = world.situation
         self._intents = list(world.intents.values())
         self._ages = {intent.name: age for age, intent in enumerate(self._intents)}
-        self._score = Score()
-        self._done_at: dict[str, float] = {}
-        self._positions: dict[str, float] = {}
-        for position, effect in enumerate(world.effects):
-            if not effect.has_raised:
-                self._done_at.setdefault(effect.name, effect.time)
-                self._positions.setdefault(effect.name, position)
-        self._first_calls = {name: times[0] for name, times in world.call_times.items()}
-        self._last_calls = {name: times[-1] for name, times in world.call_times.items()}
-        trouble = self._situation.trouble
-        self._is_outage = trouble is Trouble.OUTAGE
-        self._is_long_outage = self._is_outage and self._situation.duration > SHORT_OUTAGE
-        self._is_absence = trouble in (Trouble.NO_WORKER, Trouble.PAUSE)
-        self._main_invariant = "I4" if self._is_absence else "I2" if self._is_outage else "I0"
+        self._successes: dict[str, Effect] = {
+            effect.name: effect for effect in reversed(world.effects) if not effect.has_raised
+        }
+        """The first success of each effect."""
+        self._fallbacks = {
+            intent.reacts_to: intent.name
+            for intent in self._intents
+            if intent.reaction == "fallback"
+        }
+        self._faults: Faults = {}
 
-    def score(self) -> Score:
-        self._check_repetitions()
+    def find_faults(self) -> Faults:
+        self._check_counts()
         self._check_order()
-        is_pause = self._situation.trouble is Trouble.PAUSE
+        self._check_failed_calls()
+        self._check_false_alarms()
         for intent in self._intents:
             if intent.reacts_to:
                 self._check_reaction(intent)
-            elif is_pause and intent.is_scheduled and self._meets_trouble(intent):
-                self._check_paused(intent)
-            elif self._world.is_bad(intent.name):
-                self._check_bad_input(intent)
+            elif self._is_skipped_by_pause(intent):
+                self._check_skipped(intent)
             else:
                 self._check_inputs(intent)
-                self._check_not_dropped(intent)
-                self._check_time(intent)
-        self._check_doctor()
-        return self._score
+                self._check_wait(intent, self._possible_at(intent), not self._is_hopeless(intent))
+        return {fault: self._faults[fault] for fault in Fault if fault in self._faults}
 
-    # --- the checks ---
+    def _note(self, fault: Fault, example: str) -> None:
+        self._faults.setdefault(fault, example)
 
-    def _check_repetitions(self) -> None:
-        effects = self._world.effects
-        self._score.repeated = len(effects) - len({effect.name for effect in effects})
-        counts = Counter(effect.name for effect in effects if not effect.has_raised)
+    # --- checks of the whole cell ---
+
+    def _check_counts(self) -> None:
+        counts = Counter(effect.name for effect in self._world.effects if not effect.has_raised)
         for name, count in counts.items():
             if (intent := self._world.intents.get(name)) is None:
-                self._note_wrong(self._main_invariant, f"{name} was not intended")
+                self._note(Fault.WRONG, f"{name} was not intended")
                 continue
             # The late retry of a poll reads the present, and so looks like the next poll.
-            has_late_retry = intent.is_scheduled and any(
-                older.name in self._last_calls and older.name not in self._done_at
-                for older in self._list_older(intent)[-1:]
+            may_have_late_retry = (
+                intent.is_scheduled
+                and intent.relation == "replaces"
+                and any(map(self._has_only_failed, self._list_older(intent)[-1:]))
             )
-            if count > 1 + has_late_retry:
-                self._note("I4" if self._is_absence else "I0", f"{name} happened {count} times")
+            if count > 1 + may_have_late_retry:
+                self._note(Fault.REPEATED, f"{name} happened {count} times")
 
     def _check_order(self) -> None:
-        newest_by_key: dict[str, str] = {}
-        for intent in self._look_up(effect.name for effect in self._world.effects):
-            newest = newest_by_key.get(intent.key, intent.name)
-            if intent.key and self._ages[intent.name] < self._ages[newest]:
-                invariant = "I4" if self._is_absence else "I5"
-                self._note_wrong(invariant, f"{intent.name} followed the newer {newest}")
-            else:
-                newest_by_key[intent.key] = intent.name
+        effects = self._world.effects
+        last_ends = {effect.name: effect.end for effect in effects}
+        for effect in effects:
+            for intent in self._look_up([effect.name]):
+                for older in self._list_older(intent):
+                    if effect.start < last_ends.get(older.name, -inf):
+                        self._note(Fault.ORDER, f"{older.name} ended after {intent.name} began")
+
+    def _check_failed_calls(self) -> None:
+        for name, times in self._world.failure_times.items():
+            documented = [_count_documented_calls(time - times[0]) for time in times]
+            if any(calls > CALLS_FACTOR_MAX * due for calls, due in enumerate(documented, 1)):
+                self._note(Fault.CALLS, f"{name} got {len(times)} instead of {documented[-1]}")
+            if self._situation.fails_after_effect and (span := times[-1] - times[0]) > DAY:
+                self._note(Fault.REPEATED, f"{name} happened again after {_format(span)}")
+
+    def _check_false_alarms(self) -> None:
+        if self._situation.trouble is Trouble.NONE:
+            for problems in filter(None, self._world.problems.values()):
+                self._note(Fault.FALSE_ALARM, problems[0])
+
+    # --- checks of one intent ---
 
     def _check_reaction(self, intent: Intent) -> None:
-        has_happened = intent.name in self._done_at
-        if not self._world.is_bad(intent.reacts_to):
-            if has_happened:
-                label = self._label_changed_result("T2" if intent.reaction == "alarm" else "")
-                self._note_wrong(label, f"{intent.name} happened for a good input")
-        elif intent.due >= self._world.end - GIVEN_UP_AFTER:
-            return
-        elif intent.reaction != "undo":
-            self._check_delay(intent, intent.due)
-        elif not has_happened:  # after the error of a library, the undo may wait for a person
-            is_own_error = isinstance(self._situation.make_error(), ServiceError)
-            self._note_missing("I3" if is_own_error else UNAVOIDABLE, intent)
+        cause = self._world.intents[intent.reacts_to]
+        if intent.name in self._successes:
+            if not (self._is_hopeless(cause) or self._is_given_up_on_request(cause)):
+                failed_for = _format(self._works_at(cause) - cause.due)
+                example = f"{intent.name} ran, although {cause.name} works after {failed_for}"
+                self._note(Fault(intent.reaction), example)
+        elif self._is_reaction_overdue(intent, cause):
+            self._note(Fault.LOST, f"{intent.name} never happened")
+        if self._works_at(cause) == inf:
+            self._check_wait(intent, intent.due, is_owed=False)
 
-    def _check_paused(self, intent: Intent) -> None:
-        if intent.name in self._done_at:
-            self._note_wrong("I4", f"{intent.name} was paused, but ran later")
+    def _check_skipped(self, intent: Intent) -> None:
+        if intent.name in self._successes:
+            self._note(Fault.WRONG, f"{intent.name} was paused, but ran later")
         elif intent.relation != "replaces" and intent.due not in self._world.holes:
-            self._note_missing("I4", intent)
-
-    def _check_bad_input(self, intent: Intent) -> None:
-        times = self._world.call_times.get(intent.name, [0])
-        if times[-1] - times[0] > DAY:
-            self._note("I3", f"{intent.name} was still repeated after a day")
+            self._note(Fault.LOST, f"{intent.name} is no hole, and cannot be backfilled")
 
     def _check_inputs(self, intent: Intent) -> None:
-        """Check that an effect has followed those that it needs or uses."""
-        if (position := self._positions.get(intent.name)) is None:
+        if (effect := self._successes.get(intent.name)) is None:
             return
-        good_uses = [name for name in intent.uses if not self._world.is_bad(name)]
-        for source in self._look_up([*intent.needs, *good_uses]):
-            if self._find_earliest(self._positions, source) > position:
-                label = "I0" if source.name in intent.needs else self._label_changed_result()
-                self._note_wrong(label, f"{intent.name} happened without {source.name}")
-                return
+        usable = [used for used in self._look_up(intent.uses) if not self._is_hopeless(used)]
+        for source in [*self._look_up(intent.needs), *usable]:
+            if self._first_end(self._list_substitutes(source)) > effect.start:
+                self._note(Fault.PARTIAL, f"{intent.name} happened without {source.name}")
 
-    def _check_not_dropped(self, intent: Intent) -> None:
-        """Check that an input which was never tried has not given way to an older one."""
-        is_untried = intent.is_call and intent.name not in self._first_calls
-        if self._is_absence or intent.relation != "replaces" or not is_untried:
+    def _check_wait(self, intent: Intent, possible_at: float, is_owed: bool) -> None:
+        world = self._world
+        awaited_from = world.awaited_from(intent)
+        served_at = self._served_at(intent)
+        if min(served_at, world.end) - awaited_from <= ON_TIME:
             return
-        older_calls = [self._last_calls.get(older.name, -inf) for older in self._list_older(intent)]
-        replaced_at = min(self._find_earliest(self._first_calls, intent), self._world.end)
-        if intent.due < max(older_calls, default=-inf) < replaced_at - ON_TIME:
-            self._note("I5", f"{intent.name} was dropped for an older input")
-
-    def _check_time(self, intent: Intent) -> None:
-        needs = self._look_up(intent.needs)
-        ready_at = max([intent.due, *(self._find_earliest(self._done_at, need) for need in needs)])
-        exposed = [intent] if intent.is_call else [intent, *needs]
-        is_pause = self._situation.trouble is Trouble.PAUSE
-        if ready_at == inf:
-            if self._find_earliest(self._done_at, intent) == inf:
-                self._note_missing(UNAVOIDABLE, intent)
-        elif not is_pause and any(map(self._meets_trouble, exposed)):
-            self._check_recovery(intent)
+        is_late = min(served_at, world.end) - possible_at > ON_TIME
+        if served_at == inf:
+            is_reported = bool(world.problems[world.end])
+            example = f"{intent.name} never happened"
+            if is_owed and is_late:
+                self._check_missing(intent, is_reported)
         else:
-            self._check_delay(intent, ready_at)
+            is_reported = any(
+                found for time, found in world.problems.items() if awaited_from < time <= served_at
+            )
+            example = f"{intent.name} took {_format(served_at - awaited_from)}"
+        if is_late and (self._situation.is_declared or self._situation.trouble is Trouble.NONE):
+            self._note(Fault.NEEDLESS_WAIT, example)
+        elif not is_reported:
+            self._note(Fault.SILENT, example)
+        elif is_late:
+            self._note(Fault.LATE, example)
 
-    def _check_recovery(self, intent: Intent) -> None:
-        """Check an effect that the trouble itself has held up."""
-        ends = self._situation.ends
-        done_at = self._find_earliest(self._done_at, intent)
-        # The jitter of a step's waits depends on its job's ID, which unrelated changes alter.
-        if done_at < inf and "steps" not in self._world.traits:
-            self._score.recovery = max(self._score.recovery, round((done_at - ends) / MINUTE))
-        is_missed_run = self._is_absence and intent.is_scheduled
-        later_runs = (other for other in self._intents if other.is_scheduled)
-        if is_missed_run and not any(intent.due < run.due < ends for run in later_runs):
-            if intent.name not in self._done_at:
-                self._note_missing("I4", intent)
-            return
-        replaceable_for = inf if self._is_absence else SURVIVABLE_OUTAGE * self._is_long_outage
-        if self._find_earliest(self._done_at, intent, replaceable_for) == inf:
-            may_be_hole = is_missed_run and "covers" not in self._world.traits
-            is_hole = may_be_hole and intent.due in self._world.holes
-            self._note_missing(UNAVOIDABLE if is_hole else self._label_changed_result(), intent)
+    def _check_missing(self, intent: Intent, is_reported: bool) -> None:
+        """Check that an effect which could have happened is only waiting for a person."""
+        world = self._world
+        is_repairable = not world.repaired.isdisjoint(self._list_substitutes(intent))
+        if times := world.failure_times.get(intent.name):
+            tried_for = _format(times[-1] - times[0])
+            self._note(Fault.LOST, f"{intent.name} was given up after {tried_for}")
+        elif not (is_repairable or intent.due in world.holes):
+            self._note(Fault.LOST, f"{intent.name} never happened")
+        elif not is_reported:
+            self._note(Fault.UNTOLD, f"{intent.name} waits for a person")
 
-    def _check_delay(self, intent: Intent, ready_at: float) -> None:
-        """Check an effect that needs no failing job from `ready_at` on."""
-        done_at = self._find_earliest(self._done_at, intent)
-        delay = min(done_at, self._world.end) - ready_at
-        self._score.missing += done_at == inf
-        self._score.delay = max(self._score.delay, round(delay / MINUTE))
-        bad_predecessors = sum(
-            self._world.is_bad(older.name) and self._last_calls.get(older.name, -inf) >= intent.due
-            for older in self._list_older(intent)
-            if intent.relation == "follows"
+    # --- questions about failures ---
+
+    def _works_at(self, intent: Intent) -> float:
+        """Return when the trouble no longer prevents an effect itself."""
+        is_refused = intent.is_call and self._world.fails(intent.name, intent.due)
+        return self._situation.ends if is_refused else self._world.awaited_from(intent)
+
+    def _is_hopeless(self, intent: Intent) -> bool:
+        """Return whether a call fails for longer than the program must wait."""
+        failed_for = self._works_at(intent) - self._world.awaited_from(intent)
+        return failed_for > self._world.program.patience
+
+    def _has_only_failed(self, intent: Intent) -> bool:
+        return intent.name in self._world.failure_times and intent.name not in self._successes
+
+    def _is_given_up_on_request(self, intent: Intent) -> bool:
+        """Return whether a call has failed for five minutes with an error that `except` names."""
+        return (
+            intent.name in self._world.failure_times
+            and isinstance(self._situation.make_error(), self._world.program.gives_up_on)
+            and self._works_at(intent) - intent.due > HANDLER_DELAY
         )
-        allowed = max(ON_TIME, bad_predecessors * WAIT_PER_BAD_PREDECESSOR)
-        if delay <= allowed:
-            return
-        waits_for_outage = self._is_long_outage and any(
-            map(self._meets_trouble, self._look_up(intent.uses))
-        )
-        if intent.reaction == "alarm" and done_at < inf:
-            label = "T2"
-        elif waits_for_outage and done_at <= self._situation.ends + allowed:
-            label = "T1"
-        elif self._situation.trouble in (Trouble.BAD_INPUT, Trouble.OUTAGE):
-            label = "I1"
-        else:
-            label = self._main_invariant
-        self._note(label, f"{intent.name} {'is missing' if done_at == inf else 'was late'}")
 
-    def _check_doctor(self) -> None:
-        resolved_at = {
-            intent.name: self._find_earliest(self._done_at, intent)
-            for intent in self._intents
-            if not intent.reacts_to
-        }
-        for intent in self._intents:
-            if intent.reaction == "fallback":
-                fallback_at = self._done_at.get(intent.name, inf)
-                resolved_at[intent.reacts_to] = min(resolved_at[intent.reacts_to], fallback_at)
-        for time, problems in self._world.problems.items():
-            if problems and self._situation.trouble is Trouble.NONE:
-                self._note("I0", f"the doctor reports {problems[0]}")
-            for intent in self._look_up(() if problems or self._is_absence else resolved_at):
-                if intent.due + GIVEN_UP_AFTER < time < resolved_at[intent.name]:
-                    self._note("I3", f"the doctor does not report {intent.name}")
+    def _is_reaction_overdue(self, intent: Intent, cause: Intent) -> bool:
+        # After the error of a library, the function is suspended until a person decides.
+        if intent.reaction == "undo" and not isinstance(self._situation.make_error(), ServiceError):
+            return False
+        given_up_at = cause.due + self._world.program.patience + GIVING_UP_TIME
+        return self._has_only_failed(cause) and given_up_at < self._world.end
 
-    # --- questions about intents ---
+    def _is_skipped_by_pause(self, intent: Intent) -> bool:
+        is_paused = intent.is_scheduled and self._situation.has(Trouble.PAUSE, intent.due)
+        return is_paused and not self._world.program.catches_up_pause
+
+    # --- questions about related effects ---
 
     def _look_up(self, names: Iterable[str]) -> list[Intent]:
         return [self._world.intents[name] for name in names if name in self._world.intents]
@@ -261,39 +262,53 @@ class Judge:
         earlier = self._intents[: self._ages[intent.name]] if intent.key else []
         return [other for other in earlier if other.key == intent.key]
 
-    def _find_earliest(
-        self, values: Mapping[str, float], intent: Intent, within: float = inf
-    ) -> float:
-        """Return the least value of an intent and of those that replace it within a time."""
-        if intent.relation != "replaces":
-            return values.get(intent.name, inf)
-        return min(
-            values.get(other.name, inf)
+    def _list_substitutes(self, intent: Intent) -> list[str]:
+        """Return the effects of which any one fulfils an intent, including its own."""
+        if intent.relation not in ("replaces", "merges"):
+            return [intent.name]
+        # Brief trouble must change nothing. Otherwise a newer input may take the place of a failed
+        # one, if it comes while retries would still be running.
+        duration = self._situation.duration
+        newer_by_max = 0 if duration <= ON_TIME else PATIENCE if duration <= PATIENCE else inf
+        substitutes = [
+            other.name
             for other in self._intents[self._ages[intent.name] :]
-            if other.key == intent.key and other.due - intent.due <= within
-        )
+            if other.key == intent.key and other.due - intent.due <= newer_by_max
+        ]
+        if intent.relation == "merges":
+            substitutes += (
+                older.name
+                for older in self._list_older(intent)
+                if intent.due <= self._first_end([older.name]) < inf
+            )
+        return substitutes
 
-    def _meets_trouble(self, intent: Intent) -> bool:
-        is_during = TROUBLE_BEGINS <= intent.due < self._situation.ends
-        return is_during and (intent.is_call or not self._is_outage)
+    def _first_end(self, names: Iterable[str]) -> float:
+        """Return when the first of some effects has succeeded."""
+        ends = (self._successes[name].end for name in names if name in self._successes)
+        return min(ends, default=inf)
 
-    # --- the score ---
+    def _served_at(self, intent: Intent) -> float:
+        """Return when an effect, a substitute or its fallback has succeeded."""
+        fallback = self._fallbacks.get(intent.name, intent.name)
+        return self._first_end([*self._list_substitutes(intent), fallback])
 
-    def _label_changed_result(self, trade: str = "") -> str:
-        """Return the invariant that a changed result breaks, or the trade that excuses it."""
-        if self._is_long_outage and (trade or "tolerant" in self._world.traits):
-            return trade or "T1"
-        is_too_long = self._is_outage and self._situation.duration > SURVIVABLE_OUTAGE
-        return UNAVOIDABLE if is_too_long else self._main_invariant
+    def _possible_at(self, intent: Intent) -> float:
+        """Return when an effect could have happened, given those that come before it."""
+        times = [self._works_at(intent), *map(self._served_at, self._look_up(intent.needs))]
+        predecessors = self._list_older(intent) if intent.relation == "follows" else []
+        for awaited in [*self._look_up(intent.uses), *predecessors]:
+            times += {self._works_at(awaited), self._served_at(awaited)} - {inf}
+        return max(times)
 
-    def _note(self, label: str, example: str) -> None:
-        if label != UNAVOIDABLE:
-            self._score.labels.setdefault(label, example)
 
-    def _note_wrong(self, label: str, example: str) -> None:
-        self._score.wrong += 1
-        self._note(label, example)
+def _count_documented_calls(seconds: float) -> int:
+    """Return the number of attempts in a period, with waits that begin at a second and double."""
+    calls = 1
+    while (seconds := seconds - min(2 ** (calls - 1), LONGEST_WAIT)) >= 0:
+        calls += 1
+    return calls
 
-    def _note_missing(self, label: str, intent: Intent) -> None:
-        self._score.missing += 1
-        self._note(label, f"{intent.name} is missing")
+
+def _format(seconds: float) -> str:
+    return f"{seconds / HOUR:.1f} h" if seconds >= 2 * HOUR else f"{seconds / MINUTE:.0f} min"

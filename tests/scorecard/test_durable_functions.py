@@ -1,10 +1,12 @@
-"""The cells of the scorecard for durable functions."""
+"""The scorecard's cells for the programs in `programs/durable_functions.py`."""
 
 import pytest
 
-from tests.scorecard.cells import check_cell, select_cells
+from tests.scorecard.cells import list_cells
+from tests.scorecard.programs import durable_functions
+from tests.scorecard.results import check_cell
 
 
-@pytest.mark.parametrize("cell", select_cells("durable_functions"))
-def test_a_cell_is_no_worse_than_recorded(cell):
+@pytest.mark.parametrize("cell", list_cells(durable_functions))
+def test_a_cell_gains_no_harm_or_silence(cell):
     check_cell(cell)
