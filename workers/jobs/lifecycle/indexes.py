@@ -243,7 +243,7 @@ class _GroupIndex(JobIndex):
         if job.has_parent:
             # The parent deletes its group when it no longer needs the outcomes. The condition keeps
             # a child that finishes later from leaving an outcome that nobody would delete.
-            steps = [ops.put(ended_key, encode_outcome(outcome)), ops.delete(open_key)]
+            steps = ops.put(ended_key, encode_outcome(outcome)), ops.delete(open_key)
             return [*operations, ops.txn([ops.exists(open_key)], steps)]
         # Outcomes of pipeline jobs are deleted with the pipeline, and those of dead jobs when they
         # are replayed or purged.
@@ -263,7 +263,7 @@ class _GroupIndex(JobIndex):
     def reopen(self, places: Places, job_id: JobId, job: Job) -> Sequence[TxnOp]:
         encoded_id = job_id.encode()
         ended_key = places.group_ended(job.group) + encoded_id
-        steps = [ops.put(places.group_open(job.group) + encoded_id), ops.delete(ended_key)]
+        steps = ops.put(places.group_open(job.group) + encoded_id), ops.delete(ended_key)
         if job.has_parent:  # one that has deleted its group no longer waits, so do not recreate it
             return [ops.txn([ops.exists(ended_key)], steps)]
         return [*steps, ops.delete(places.group_kept(job.group) + encoded_id)]

@@ -108,3 +108,12 @@ def test_a_worker_announces_the_level_that_the_previous_release_counts():
 def test_a_worker_refuses_a_level_that_it_cannot_write(level):
     with pytest.raises(ValueError, match=f"level {level}: remove --format-level .* or use"):
         WorkerSettings("w", PoolSettings("shop:app"), format_level=level)
+
+
+@in_loop
+async def test_a_worker_of_the_previous_release_is_named_even_if_it_keeps_an_older_level():
+    client = LocalCluster().client()
+    await register(client, "new", NEWEST_LEVEL)
+    await register(client, "old", OLDEST_LEVEL)
+    await client.put(PLACES.feature(f"level-{OLDEST_LEVEL - 1}") + b"kept")
+    assert await FormatLevel(client, PLACES).read_limiting_workers() == ("kept", "old")
