@@ -299,18 +299,28 @@ def test_the_error_may_pass_other_code_on_its_way_to_the_clause(body):
 
 
 def test_the_step_of_another_task_finishes_when_an_error_escapes():
-    async def slow(shop):
-        shop.ledger.append("began")
-        for _ in range(100):
-            await asyncio.sleep(0)
-        shop.ledger.append("ended")
+    has_escaped = asyncio.Event()
 
     async def async_body(flow, shop):
-        async def other():
-            await flow.sleep(minutes=5)
-            await flow.options(max_attempts=1).step(slow, shop)
+        async def wire():
+            shop.book("began")
+            await has_escaped.wait()
+            for _ in range(100):  # longer than the run takes to end
+                await asyncio.sleep(0)
+            shop.book("ended")
 
-        await asyncio.gather(other(), async_through_a_helper(flow, shop))
+        async def pay():
+            await flow.sleep(minutes=5)
+            await flow.options(max_attempts=1).step(wire)
+
+        async def ship():
+            try:
+                await flow.step(shop.ship)
+            except ConnectionError as error:
+                has_escaped.set()
+                report(error)
+
+        await asyncio.gather(pay(), ship())
 
     with Shop(async_body) as shop:
         assert shop.after_outage(minutes=6) == (State.DONE, ["began", "ended", "shipped"])
