@@ -10,7 +10,15 @@ ROOT = Path(__file__).resolve().parents[2]
 GUIDE = ROOT / "docs/guide"
 CHAPTERS = [
     GUIDE / f"{name}.md"
-    for name in ("jobs", "schedules", "pipelines", "durable-functions", "agents", "builds")
+    for name in (
+        "jobs",
+        "schedules",
+        "pipelines",
+        "durable-functions",
+        "agents",
+        "builds",
+        "coordination",
+    )
 ]
 """The chapters in which the reader writes and runs an application."""
 TUTORIALS = [ROOT / "README.md", ROOT / "docs/recipes/tutorial.md", *CHAPTERS, GUIDE / "testing.md"]
