@@ -1,4 +1,4 @@
-"""Retries, wakes, cancels and deletes jobs, and plans that for named jobs and for searches."""
+"""Applies the actions of people to jobs, and plans them for named jobs and for searches."""
 
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
@@ -29,6 +29,7 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import STARTS_AGAIN
 from coord.workers.jobs.lifecycle.error_kinds import is_retrying, kind_of, last_failure
 from coord.workers.jobs.lifecycle.unanswered import needs_person
+from coord.workers.jobs.operations import last_attempts
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.purge import delete_purged_records, end_each, find_readable
 from coord.workers.jobs.operations.rehearsal import rehearse
@@ -50,12 +51,13 @@ from coord.workers.pipelines.job_repair import plan_job_retry
 from coord.workers.recovery.bulk_retry import replay_unseen
 from coord.workers.schedules.edits.retries import find_retry_objection
 
-Action = Literal["retry", "cancel", "delete", "wake"]
+Action = Literal["retry", "cancel", "delete", "wake", "end-retries"]
 APPLIES: dict[Action, frozenset[State]] = {
     "retry": frozenset({State.DEAD}),
     "cancel": frozenset({State.RUNNING, *WAITING}),
     "delete": frozenset(State) - {State.RUNNING},
     "wake": frozenset({State.LATER}),
+    "end-retries": frozenset({State.RUNNING, *WAITING}),
 }
 """The states in which a search finds the jobs for each action."""
 CHECKED_MAX = 1_000  # jobs of a plan that are examined one by one; the others are only counted
@@ -64,19 +66,33 @@ JOURNALS_MAX = 100  # read for the undo steps of a cancellation
 LINES_MAX = 8  # of one kind in a plan
 GROUP_PAGE_JOBS = 256
 ERROR_CHARS_MAX = 200
-_STATE_AFTER = {"retry": "ready", "wake": "ready", "cancel": "cancelled", "delete": "deleted"}
-_PARTICIPLE = {"retry": "retried", "wake": "run now", "cancel": "cancelled", "delete": "deleted"}
+_STATE_AFTER = {
+    "retry": "ready",
+    "wake": "ready",
+    "cancel": "cancelled",
+    "delete": "deleted",
+    "end-retries": "last attempt",
+}
+_PARTICIPLE = {
+    "retry": "retried",
+    "wake": "run now",
+    "cancel": "cancelled",
+    "delete": "deleted",
+    "end-retries": "given a last attempt",
+}
 _QUESTIONS = {
     "retry": "Retry {}?",
     "wake": "Run {} now?",
     "cancel": "Cancel {}?",
     "delete": "Delete {}?",
+    "end-retries": "End the retries of {}?",
 }
 _CONTINUATIONS: dict[ResumeKind, tuple[str, str]] = {
     "stopped": ("Continue", "They run with their original arguments."),
     "failed": ("Retry", "Each job runs again and repeats what it did before it failed."),
     "interrupted": ("Repeat", "They may already have sent their message, and then send it twice."),
 }
+_ON_RETRIES = ("wake", "end-retries")  # their jobs change with every attempt
 _ACCESS_ERRORS = (ErrorCode.PERMISSION_DENIED, ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
 
 
@@ -119,6 +135,8 @@ class JobAction:
                 state = await jobs.wake(job_id, by=self.by)
                 if state not in (State.READY, State.RUNNING):
                     raise Refused(f"the job is not delayed: it is {state.label}")
+            case "end-retries":
+                await jobs.end_retries(job_id, by=self.by)
             case "cancel":
                 state = await jobs.cancel(job_id, self._cause, now=self.skips_undos, by=self.by)
                 if state not in (State.CANCELLED, State.RUNNING):
@@ -163,12 +181,16 @@ class JobAction:
     ) -> list[JobStatus]:
         """Return those of the jobs that are still as a plan has seen them at `revision`.
 
-        Any change excludes a job, except that a retrying job is still run if it has only failed
-        again with the same kind of error. Without a `revision`, all jobs are returned.
+        Any change excludes a job, except that an action on retries still applies to a job that has
+        only failed again with the same kind of error. Without a `revision`, no change excludes one.
         """
+        if self.verb == "end-retries":
+            statuses = [*filter(last_attempts.is_failing, statuses)]
         unchanged = {job.id for job in statuses if not 0 < revision < job.kv.mod_revision}
-        if self.verb == "wake":
+        if self.verb in _ON_RETRIES:
             changed = [status for status in statuses if status.id not in unchanged]
+            if self.verb == "wake":
+                changed = [*filter(is_waiting_for_retry, changed)]
             unchanged |= await _find_repeated_failures(job_space, changed, revision)
         return [status for status in statuses if status.id in unchanged]
 
@@ -182,6 +204,8 @@ class JobAction:
         try:
             if self.verb == "wake":
                 return await find_wake_obstacle(job_space, status)
+            if self.verb == "end-retries":
+                return await last_attempts.find_obstacle(job_space, status)
             await rehearse(job_space, lambda space: self.apply(JobStore(space), status.id))
         except Refused as error:
             if error.code in _ACCESS_ERRORS:
@@ -203,9 +227,7 @@ async def _find_repeated_failures(
 ) -> set[JobId]:
     """Return the retrying jobs that were retrying with the same kind of error at `revision`."""
     jobs = {
-        status.id: status.job
-        for status in statuses
-        if status.job and is_waiting_for_retry(status) and not needs_person(status.job)
+        status.id: status.job for status in statuses if status.job and not needs_person(status.job)
     }
     keys = (job_space.places.queue(job_id.queue).later + job_id.item.encode() for job_id in jobs)
     with UntilCompacted():
@@ -238,10 +260,11 @@ async def plan_for_ids(
 ) -> Plan:
     """Plan an action on named jobs. The plan's `prepared` is a `CheckedJobs`.
 
-    Retrying jobs change all the time. So a wake is bound to a `revision`, like a search.
+    Retrying jobs change all the time. So an action on them is bound to a `revision`, like a search.
     """
     is_wake = action.verb == "wake"
-    counted_revision = (revision or (await job_space.client.txn()).revision) if is_wake else 0
+    is_bound = action.verb in _ON_RETRIES
+    counted_revision = (revision or (await job_space.client.txn()).revision) if is_bound else 0
     selection = _Selection(job_space, action)
     unknown_ids = set(ids)
     revisions = {}
@@ -262,7 +285,7 @@ async def plan_for_ids(
     versions = [(str(job_id), revisions[job_id]) for job_id in changed_ids]
     return evolve(
         plan,
-        targets=sorted(map(str, ids)) if is_wake else (versions, plan.warnings),
+        targets=sorted(map(str, ids)) if is_bound else (versions, plan.warnings),
         revision=counted_revision,
         only_stops=action.verb == "cancel",
         prepared=CheckedJobs(changed_ids, selection.obstacles),
@@ -337,12 +360,26 @@ class ErrorGroupJobs:
 
     async def find_page(self, after: str, revision: int) -> tuple[Sequence[JobStatus], str]:
         """Return the next jobs and cursor. With a `revision`, only those that it has counted."""
+        if self.action.verb == "end-retries":
+            statuses, after = await last_attempts.find_failing(
+                self.job_space, self.group_id, after, revision
+            )
+            return [*filter(self._matches, statuses)], after
         if revision and self.action.verb == "wake":
             # Read the group as it was. A job that fails again would otherwise be found twice.
             with UntilCompacted():
                 return await self._read_page(after, revision, State.LATER, revision)
         state = State.LATER if self.action.verb == "wake" else State.DEAD
         return await self._read_page(after, revision, state, 0)
+
+    def _matches(self, status: JobStatus) -> bool:
+        if status.job is None:
+            return not self.message
+        # The index has applied the time, except for jobs whose retries are to end.
+        is_later = 0 < self.until_unix_ms < last_failure(status.job).ended_unix_ms
+        if is_later and self.action.verb == "end-retries":
+            return False
+        return not self.message or message_of(status.job) == self.message
 
     async def _read_page(
         self, after: str, revision: int, state: State, index_revision: int
@@ -357,9 +394,7 @@ class ErrorGroupJobs:
             revision=index_revision,
         )
         statuses = [
-            status
-            async for status in find_readable(self.job_space, ids)
-            if not self.message or (status.job and message_of(status.job) == self.message)
+            status async for status in find_readable(self.job_space, ids) if self._matches(status)
         ]
         return await self.action.keep_counted(self.job_space, statuses, revision), after
 
@@ -578,6 +613,17 @@ async def _describe_wake(
         )
 
 
+async def _describe_end_of_retries(
+    job_space: JobSpace, action: JobAction, jobs: Sequence[JobStatus]
+) -> AsyncIterator[str]:
+    yield (
+        "Each job makes one last attempt now. If that fails, the job is dead, and the work that "
+        "waits for it reacts as it does to any failure."
+    )
+    if _list_durable(jobs):
+        yield "A durable function gets the error of its step, and may run its undo steps."
+
+
 async def _describe_cancellation(
     job_space: JobSpace, action: JobAction, jobs: Sequence[JobStatus]
 ) -> AsyncIterator[str]:
@@ -637,6 +683,7 @@ async def _describe_deletion(
 _EFFECTS = {
     "retry": _describe_retry,
     "wake": _describe_wake,
+    "end-retries": _describe_end_of_retries,
     "cancel": _describe_cancellation,
     "delete": _describe_deletion,
 }

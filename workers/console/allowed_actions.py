@@ -24,6 +24,10 @@ _QUEUE_ACTIONS: dict[str, Callable[[Places, str], Iterable[bytes]]] = {
         *_list_job_prefixes(places, queue),
         places.cancels + f"{queue}:".encode(),
     ),
+    "jobs/end-retries": lambda places, queue: (
+        *_list_job_prefixes(places, queue),
+        places.cancels + f"{queue}:".encode(),
+    ),
     "jobs/retry": lambda places, queue: (
         *_list_job_prefixes(places, queue),
         places.queue(queue).dead,

@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable
+from itertools import islice
 
 from attrs import evolve
 
@@ -28,13 +29,15 @@ from coord.workers.jobs.lifecycle.error_kinds import (
     kind_of,
     last_failure,
 )
-from coord.workers.jobs.queries.error_groups import find_longest_retrying
+from coord.workers.jobs.queries.error_groups import ErrorGroup, find_longest_retrying, jobs_of
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
+from coord.workers.overview.blocked_work import BlockedWork, BlockedWorkReader
 from coord.workers.overview.values import Overview
 from coord.workers.statistics.writer import SNOOZING_PATIENCE_MS, only_snoozes
 from coord.workers.worker_registry import CurrentJob
 
+EXAMINED_MAX = 200  # delayed jobs of all error groups, for the work that waits for them
 # Values for `Backlog.extent`, the size of a problem. Acknowledging that some jobs of a function
 # fail does not silence the finding that all of them do.
 _SOME_JOBS = (0,)
@@ -81,11 +84,17 @@ async def read_started_backlogs(
     for function, retries in due_retries.items():
         failing[function] |= retries.sample
     await successes.read(HOUR_MS if failing else 0)
-    backlogs = [
-        _with_bounding_option(backlog, sample.values(), now)
-        for function, sample in failing.items()
-        if (backlog := _build_failing_backlog(sample, due_retries[function], overview, successes))
-    ]
+    backlogs = []
+    blocked_work = BlockedWorkReader(job_space)
+    sample_size = max(1, EXAMINED_MAX // max(1, len(groups)))
+    for function, sample in failing.items():
+        backlog = _build_failing_backlog(sample, due_retries[function], overview, successes)
+        if backlog and backlog.is_stalled(now):
+            own_groups = (group for group in groups if (group.queue, group.name) == function)
+            examined = await _read_retrying(job_space, own_groups, sample_size)
+            report = await blocked_work.read(dict(islice(sample.items(), sample_size)) | examined)
+            backlog = _with_blocked_work(backlog, report) if report else backlog
+            backlogs.append(_with_bounding_option(backlog, sample.values(), now))
     backlogs += [
         _build_unanswered_backlog(job_id, job, overview)
         for job_id in retrying
@@ -222,6 +231,26 @@ def _build_failing_backlog(
         return backlog
     success_rate = successes.rate(queue, job.name, min(age_ms, HOUR_MS), HOUR_MS)
     return evolve(backlog, done=success_rate, added=count / age_ms if success_rate else 0.0)
+
+
+async def _read_retrying(
+    job_space: JobSpace, groups: Iterable[ErrorGroup], count: int
+) -> dict[JobId, Job]:
+    """Return up to `count` delayed jobs of each group."""
+    ids = [*(await jobs_of(job_space, group.id, count, state=State.LATER))[0] for group in groups]
+    keys = [job_space.places.queue(job_id.queue).later + job_id.item.encode() for job_id in ids]
+    ids_and_kvs = zip(ids, await read_keys(job_space.client, keys), strict=True)
+    return {job_id: job for job_id, kv in ids_and_kvs if kv and (job := decode_job(kv.value))}
+
+
+def _with_blocked_work(backlog: Backlog, report: BlockedWork) -> Backlog:
+    """Add the work that waits for failing jobs, and the ways to end that wait."""
+    return evolve(
+        backlog,
+        why="; ".join(filter(None, (backlog.why, report.describe()))),
+        safe_why="; ".join(filter(None, (backlog.why, report.describe(is_safe=True)))),
+        remedy=(*backlog.remedy, report.remedy),
+    )
 
 
 def _with_bounding_option(backlog: Backlog, jobs: Iterable[Job], now_unix_ms: int) -> Backlog:

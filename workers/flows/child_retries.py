@@ -9,14 +9,11 @@ from collections.abc import Sequence
 from itertools import batched, groupby
 from operator import attrgetter
 
-from attrs import evolve
 from msgspec.structs import replace
 
-from coord.client import ops
-from coord.workers.jobs.job import JobId, encode_job
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.transitions import PendingTxn
-from coord.workers.jobs.operations.wakeup import build_resume_txn
+from coord.workers.jobs.operations.wakeup import build_update_txn
 from coord.workers.jobs.queries.lookup import FIND_JOBS, find_all
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import send
@@ -42,12 +39,7 @@ async def _end(job_space: JobSpace, status: JobStatus, end_unix_ms: int) -> None
         return
     if 0 < job._patience_end_unix_ms <= end_unix_ms:
         return
-    is_failing = job.retry_until_unix_ms or job.failed_step
     until_unix_ms = min(job.retry_until_unix_ms, end_unix_ms)  # 0 before the first failure
     job = replace(job, _patience_end_unix_ms=end_unix_ms, retry_until_unix_ms=until_unix_ms)
-    if is_failing and status.state is State.LATER:
-        txn = await build_resume_txn(job_space, evolve(status, job=job))
-    else:
-        is_unchanged = ops.modified(status.kv.key, "==", status.kv.mod_revision)
-        txn = PendingTxn((is_unchanged,), (ops.put(status.kv.key, encode_job(job)),))
+    txn = await build_update_txn(job_space, status, job)
     await send(job_space.client, job_space.places, txn.compare, txn.ops)

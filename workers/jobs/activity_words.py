@@ -13,6 +13,7 @@ ACTION_WORDS = {
     "delete": "Deleted",
     "drain": "Drained",
     "edit": "Edited",
+    "end retries": "Ended the retries of",
     "forget": "Deleted the history of",
     "give up": "Skipped the failed",
     "import": "Imported",

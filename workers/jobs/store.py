@@ -28,6 +28,7 @@ from coord.workers.jobs.operations import (
     bulk_enqueue,
     cancellation,
     enqueue,
+    last_attempts,
     moves,
     purge,
     signals,
@@ -376,6 +377,36 @@ class JobStore:
             UnknownJob: the job does not exist, or its result has expired.
         """
         return await wakeup.wake(self.job_space, await resolved(self.job_space, job_id), by)
+
+    @recorded("job", last_attempts.ACTION, is_rare=True)
+    async def end_retries(
+        self, job_id: JobId | str, *, same_error: bool = False, by: str = ""
+    ) -> int:
+        """Give up on a failing job: it makes one last attempt, without waiting for its backoff.
+
+        If that attempt fails too, everything happens as at the end of its retries: the job is dead,
+        and its parent, pipeline and order key react to that. In a durable function, this applies to
+        the steps that are failing. A running attempt is not interrupted; the last one follows it.
+
+        Args:
+            job_id: the job.
+            same_error: end the retries of all jobs of its queue that are in its error group, as in
+                `coord errors`. After an exception, some may have been changed; repeat the call.
+            by: see `cancel`.
+
+        Returns:
+            The number of jobs whose retries were ended.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+            Refused: the job is not failing, is suspended or waits for a person, or a worker of an
+                earlier release is running. Nothing was done.
+        """
+        job_id = await resolved(self.job_space, job_id)
+        if same_error:
+            return await last_attempts.end_retries_with_same_error(self.job_space, job_id, by)
+        await last_attempts.end_retries(self.job_space, job_id, by)
+        return 1
 
     @recorded("job")
     async def signal(

@@ -8,6 +8,7 @@ due, spawns    the chores for delayed jobs and for pending spawns
 retry_turns    keeps due retries from overtaking newer jobs; a part of `due`
 failing_jobs   the chore that wakes retries when their outage ends
 older_failures  deletes what 0.13.0 has stored about failing jobs
+last_attempts  the chore that ends the retries of running jobs on request
 fan_outs       the chore that enqueues large numbers of spawned jobs
 families       the chore that cleans up and repairs the indexes of families
 sending_runs   the chore that stores the state of runs that have spawned jobs

@@ -13,6 +13,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.states import ENDED, State
+from coord.workers.overview.blocked_work import BlockedWork, BlockedWorkReader
 from coord.workers.worker.held_job import Decision, End, Leave, RetryLater
 from coord.workers.worker.telemetry import WorkerCounters
 
@@ -31,10 +32,12 @@ class JobFailure:
     name: str
     has_ended: bool
     cause: str
+    blocked: BlockedWork | None = None
 
     def __str__(self) -> str:
         state_text = "is dead" if self.has_ended else "has failed and is waiting for a retry"
-        return f"job {self.name} ({self.id}) {state_text}: {headline(self.cause)}"
+        text = f"job {self.name} ({self.id}) {state_text}: {headline(self.cause)}"
+        return f"{text} ({self.blocked.describe()})" if self.blocked else text
 
 
 def build_failure_error[E: BaseException](
@@ -116,6 +119,7 @@ class Failures(WorkerCounters):
     ) -> list[JobFailure]:
         """Return a `JobFailure` for each given job that is dead, or unfinished with an error."""
         failures = []
+        blocked_work = BlockedWorkReader(job_space)
         for job_id in jobs:
             status = await find(job_space, job_id)
             cause = self._causes[job_id]
@@ -134,7 +138,8 @@ class Failures(WorkerCounters):
                     cause = await _read_journal_error(job_space, job_id)
             if cause:
                 cause = cause if codecs is None else codecs.decode_output(name, cause)
-                failures.append(JobFailure(job_id, name, has_ended, cause.strip("\n")))
+                blocked = await blocked_work.read_one(status) if status else None
+                failures.append(JobFailure(job_id, name, has_ended, cause.strip("\n"), blocked))
         return failures
 
 

@@ -11,6 +11,7 @@ _IN_OTHER_MODULES = {
     "codecs": "job_codecs:codecs",
     "continue": "job_actions:continue_",
     "delete": "job_actions:delete",
+    "end-retries": "job_actions:end_retries",
     "find": "job_history:find",
     "history": "job_history:history",
     "keep-children": "job_flows:keep_children",

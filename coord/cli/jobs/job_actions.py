@@ -1,4 +1,4 @@
-"""`coord job cancel`, `retry` and `delete`."""
+"""`coord job cancel`, `retry`, `end-retries` and `delete`."""
 
 from collections.abc import Sequence
 
@@ -154,6 +154,29 @@ async def retry(
         await store.replay(job_id, undo=undo, force=force)
         status = await store.find(job_id)
         _print_state(job_id, status.state if status else State.READY, form)
+
+
+@click.command(name="end-retries")
+@click.argument("job_ids", type=JOB_ID, nargs=-1, required=True, metavar="ID...")
+@write_out()
+@with_job_store
+async def end_retries(store: JobStore, form: Format, job_ids: Sequence[JobId]) -> None:
+    """Give up on failing jobs.
+
+    Each job makes one last attempt now, or after the attempt that is running. If that fails too,
+    the job is dead, and its parent, pipeline and order key react as they do to any failure. A
+    durable function gets the error of its failing step, and may run its undos.
+
+    For all jobs with the same error, use `coord errors --end-retries`.
+
+    \b
+    Example:
+        coord job end-retries mail:5000000000000012a0000
+    """
+    for job_id in job_ids:
+        await store.end_retries(job_id)
+        text = f"{job_id}: the next attempt is the last"
+        print_result(form, {"id": str(job_id), "retries_ended": True}, text)
 
 
 @click.command(name="delete")

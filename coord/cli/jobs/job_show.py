@@ -30,6 +30,7 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.overview.blocked_work import BlockedWorkReader
 from coord.workers.worker_registry import current_job
 
 
@@ -54,6 +55,7 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
     view = await flows_of(store).view((await find_moved(store.job_space, job_id)).id)
     status = decode_with_codecs(view.found, app)
     progressed_unix_ms = await _last_progress_unix_ms(store, status)
+    blocked = await BlockedWorkReader(store.job_space).read_one(status)
 
     async def read_json() -> object:
         progress, counts = await read_shown_progress(
@@ -64,6 +66,8 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
             "descendants": counts and describe_counts(counts),
             "progressed_unix_ms": progressed_unix_ms,
             "journal": journal_json(view),
+            "blocks": blocked and blocked.waiting,
+            "declaration": blocked and blocked.declaration,
         }
         return job_json(status) | {name: value for name, value in details.items() if value}
 
@@ -72,6 +76,10 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
             click.echo(line)
         async for line in reasons(store, status):
             click.echo(hide_url_secrets(line))
+        if blocked:
+            for waiting in blocked.waiting:
+                click.echo(f"holds up  {waiting}")
+            click.echo(f"{blocked.advice}\n{blocked.remedy}")
         if progressed_unix_ms:
             age_ms = store.job_space.timer.now_unix_ms() - progressed_unix_ms
             click.echo(f"reported  {span_text(age_ms)} ago")

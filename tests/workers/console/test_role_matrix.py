@@ -70,6 +70,14 @@ class World:
     def waiting(self, queue: str) -> str:
         return self.app.jobs.enqueue(queue, Job("f", due_unix_ms=2**42))
 
+    def retrying(self, queue: str) -> str:
+        job = Job("f", due_unix_ms=2**42).with_attempt(Attempt(1, "ValueError"))
+        return self.app.jobs.enqueue(queue, job)
+
+    def retrying_step(self, queue: str) -> str:
+        job = Job("f", due_unix_ms=2**42, failed_step=Attempt(1, "ValueError"))
+        return self.app.jobs.enqueue(queue, marked(job, Mark(1, 0, 1)))
+
     def durable(self, queue: str) -> str:
         return self.app.jobs.enqueue(queue, marked(Job("f", due_unix_ms=2**42), Mark(1, 0, 1)))
 
@@ -205,6 +213,11 @@ OPERATIONS = (
     ),
     Operation("start a delayed job now", World.waiting, lambda app, it: app.jobs.wake(it),
               "job wake %", "jobs/%/wake {}"),
+    *(
+        Operation(f"end the retries of a {kind}", each, lambda app, it: app.jobs.end_retries(it),
+                  "job end-retries %", f"bulk/jobs/end-retries {IDS}")
+        for kind, each in (("job", World.retrying), ("step", World.retrying_step))
+    ),
     Operation("signal or approve a durable job", World.durable,
               lambda app, it: app.jobs.signal(it, "go"), "job signal % go", f"jobs/%/signals {GO}"),
     Operation("redo a step", World.suspended, lambda app, it: app.flows.redo(it, "ship"),

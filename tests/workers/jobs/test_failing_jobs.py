@@ -45,7 +45,7 @@ class Shop:
             if self.is_down:
                 raise ConnectionRefusedError
             if item < 0 and self.error:
-                raise self.error
+                raise self.error.with_traceback(None)
             self.sent[item] = self.minute
 
         @self.app.job

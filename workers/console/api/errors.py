@@ -163,9 +163,11 @@ def _define_group_operation(route_verb: str, verb: Action) -> Operation:
         return await change_jobs(console_of(request).jobs, group.action, ids, after)
 
     route = f"POST /errors/{{id}}/{route_verb}"
-    return operation(route, name=f"{route_verb}_group", plan=make_plan, is_paged=True)(change)
+    name = f"{route_verb}_group".replace("-", "_")
+    return operation(route, name=name, plan=make_plan, is_paged=True)(change)
 
 
 retry_group = _define_group_operation("retry", "retry")
 discard_group = _define_group_operation("discard", "delete")
 wake_group = _define_group_operation("wake", "wake")
+end_retries_group = _define_group_operation("end-retries", "end-retries")

@@ -53,6 +53,7 @@ from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.error_kinds import last_failure
 from coord.workers.jobs.log_text import CUT
 from coord.workers.jobs.logs import follow_log
+from coord.workers.jobs.operations import last_attempts
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.operations.purge import CHUNK_JOBS, must_end_newest_first
@@ -69,6 +70,7 @@ from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.json_form import as_json
+from coord.workers.overview.blocked_work import BlockedWorkReader
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.schedules.edits.retries import find_retry_objection
 from coord.workers.worker_registry import current_job, read_entry
@@ -145,6 +147,10 @@ class JobDetails(JobDescription):
     started_unix_ms: int
     progressed_unix_ms: int
     waits_for: list[JsonObject]
+    blocks: list[str]
+    """From the fifth failure: the work that waits for the job."""
+    declaration: str
+    """From the fifth failure: the code that declares its error as a bad input; otherwise empty."""
     journal: JsonObject | None
     is_cut: bool
     stage: str
@@ -289,6 +295,7 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
         AsyncJobHandle[object](console.jobs, job_id), status
     )
     waits = await explain_job(console.pipelines, job_id)
+    blocked = await BlockedWorkReader(console.jobs.job_space).read_one(status)
     is_dead = status.state is State.DEAD
     can = [action for action, states in APPLIES.items() if status.state in states]
     spawned = await count_spawned(console.jobs.job_space, status) if counts else None
@@ -296,6 +303,11 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
         can.append("cancel")
     if "wake" in can and await find_wake_obstacle(console.jobs.job_space, status):
         can.remove("wake")
+    if "end-retries" in can and (
+        not last_attempts.is_failing(status)
+        or await last_attempts.find_obstacle(console.jobs.job_space, status)
+    ):
+        can.remove("end-retries")
     return {
         **details,
         "run": redacted(status.job and run_of(status.job)),
@@ -308,6 +320,8 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
         "started_unix_ms": running_job.started_unix_ms if running_job else 0,
         "progressed_unix_ms": running_job.progressed_unix_ms if running_job else 0,
         "waits_for": as_json(waits.reasons),
+        "blocks": [*blocked.waiting] if blocked else [],
+        "declaration": blocked.declaration if blocked else "",
         "journal": await read_journal_json(console, job_id, full=full),
         "is_cut": is_cut,
         "stage": waits.stage,
@@ -441,12 +455,13 @@ def _define_bulk_operation(verb: Action) -> Operation:
             return await _rehearse_changes(job_space, action, ids, after)
         return await change_jobs(console.jobs, action, ids, after)
 
-    return operation(f"POST /bulk/jobs/{verb}", name=f"{verb}_jobs", plan=make_plan, is_paged=True)(
-        change
-    )
+    name = f"{verb}_jobs".replace("-", "_")
+    return operation(f"POST /bulk/jobs/{verb}", name=name, plan=make_plan, is_paged=True)(change)
 
 
-retry_jobs, cancel_jobs, delete_jobs, wake_jobs = map(_define_bulk_operation, get_args(Action))
+retry_jobs, cancel_jobs, delete_jobs, wake_jobs, end_retries_jobs = map(
+    _define_bulk_operation, get_args(Action)
+)
 
 
 async def _rehearse_changes(

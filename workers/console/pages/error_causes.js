@@ -10,6 +10,13 @@ import { planButton } from "./plan_dialog.js";
 const CAUSES_MAX = 4; // more messages than this differ by the job, such as by its order number
 const GROUPS_SHOWN = 5;
 const KEPT_MS = 10_000; // counting reads the jobs, which is too costly for each update of the overview
+/** For each action on a group: its name in messages, and the action on jobs whose rights it needs. */
+const ACTIONS = {
+  wake: ["Run now", "wake"],
+  retry: ["Retry", "retry"],
+  discard: ["Delete", "delete"],
+  "end-retries": ["End retries", "end-retries"],
+};
 let counted = new Map();
 
 /** The messages of a group's first dead or retrying jobs, as [message, count]; the most frequent first. */
@@ -30,7 +37,7 @@ export function jobsLink(group, state, text, message = "") {
 
 /** A button for an action on a group's jobs; with a message, on those that have it. */
 export function groupButton(label, group, action, onDone, message = "") {
-  const [verb, right] = { wake: ["Run now", "wake"], retry: ["Retry", "retry"], discard: ["Delete", "delete"] }[action];
+  const [verb, right] = ACTIONS[action];
   const options = { subject: group.name, done: searchReport(verb), onDone, queue: group.queue };
   const path = `/api/v1/errors/${group.id}/${action}`;
   return planButton(label, path, { message }, { ...options, rights: `/api/v1/jobs/${right}` });
@@ -70,8 +77,10 @@ export function retryingSection(causes, refresh) {
   ];
   const jobs = ({ group, message, count, isPartial }) =>
     jobsLink(group, "later", `${isPartial ? "at least " : ""}${plural(count, "job")}`, message);
-  const run = ({ group, message, count, isPartial }) =>
-    groupButton(`Run ${isPartial ? "these" : formatNumber(count)} now`, group, "wake", done, message);
+  const run = ({ group, message, count, isPartial }) => [
+    groupButton(`Run ${isPartial ? "these" : formatNumber(count)} now`, group, "wake", done, message),
+    groupButton("End retries", group, "end-retries", done, message),
+  ];
   return section(
     "Retrying",
     table(

@@ -121,6 +121,7 @@ function errorLine(group, times, unsent, { refresh, draw }) {
   const [main, ...others] = [
     group.dead > 0 && (unsent ? unsentLink([unsent]) : act("Retry", "retry")),
     group.retrying > 0 && wake,
+    group.retrying > 0 && groupButton("End retries", group, "end-retries", refresh),
   ].filter(Boolean);
   const line = foldedLine(
     { class: "need error", "data-key": group.id },

@@ -26,7 +26,7 @@ import { resumeButtons, runProgress } from "./run_progress.js";
 import { startDraft, startForm } from "./start_form.js";
 import { journal } from "./journal.js";
 
-const LABELS = { retry: "Retry", cancel: "Cancel", delete: "Delete", wake: "Run now" };
+const LABELS = { retry: "Retry", cancel: "Cancel", delete: "Delete", wake: "Run now", "end-retries": "End retries" };
 /** Each tag leads to the jobs that have it. */
 const tagLinks = (tags) =>
   tags.length > 0 && tags.map((tag, at) => [at ? ", " : "", link(`/jobs?${new URLSearchParams({ tag })}`, tag)]);
@@ -105,6 +105,7 @@ export function view(job, { query }, { refresh, go, draw }) {
           logText(cause),
         )
       : blank(),
+    blockedWork(job) ?? blank(),
     job.descendants
       ? section(
           "Jobs that it has started",
@@ -207,6 +208,17 @@ function currentState(job) {
       ),
     ),
     job.waits_for.length ? null : emptyText("No reason is known."),
+  );
+}
+
+/** For a job that keeps failing: the work that waits for it, and how the program can avoid that wait. */
+function blockedWork(job) {
+  if (!job.declaration) return null;
+  const items = job.blocks.map((work) => h("li", null, h("bdi", null, work)));
+  return section(
+    "Work that waits for this job",
+    items.length ? h("ul", { class: "reasons" }, items) : emptyText("None is known."),
+    h("p", null, "If the error means a bad input, declare that with ", h("code", null, job.declaration), "."),
   );
 }
 

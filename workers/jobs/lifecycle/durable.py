@@ -36,6 +36,7 @@ RECORDS = "record/"
 NOTES = "note/"
 ACTS = "act/"
 DEAD = "dead"
+END_RETRIES = "end-retries"  # tells the next run to give each failing step one last attempt
 # Published values and stream sizes, under the same prefix.
 STATES = "state/"
 STREAM_ENDS = "stream/"

@@ -13,6 +13,7 @@ ids                        finds the job for the id of a row in an outbox
 rehearsal                  finds out whether a change would be refused, without making it
 filling                    marks that only some jobs of a batch are enqueued yet
 wakeup, signals            resume a waiting job
+last_attempts              ends the retries of a failing job
 moves                      gives a job another queue or priority
 cancellation, purge        end one job; remove many
 joint_cancellation         cancels a list of jobs, with one stop for each family

@@ -5,10 +5,11 @@ from attrs import evolve
 from coord.client import ops
 from coord.process.user import this_person
 from coord.recipes.errors import Contended
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import Job, JobId, encode_job
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.lifecycle import transitions, unanswered
 from coord.workers.jobs.lifecycle.durable import FlowKeys, UserAction
+from coord.workers.jobs.lifecycle.error_kinds import is_retrying
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.jobs.queries.business_keys import build_replay_txn
 from coord.workers.jobs.queries.lookup import find_moved
@@ -59,6 +60,14 @@ async def build_resume_txn(
     return build_txn(
         job_space.places, status.id, status.kv, status.job, queue_limited=bool(limit.kvs)
     )
+
+
+async def build_update_txn(job_space: JobSpace, status: JobStatus, job: Job) -> PendingTxn:
+    """Build the transaction that stores a waiting job as `job`, and ends its retry delay."""
+    if status.state is State.LATER and is_retrying(job):
+        return await build_resume_txn(job_space, evolve(status, job=job))
+    is_unchanged = ops.modified(status.kv.key, "==", status.kv.mod_revision)
+    return PendingTxn((is_unchanged,), (ops.put(status.kv.key, encode_job(job)),))
 
 
 async def wake(job_space: JobSpace, job_id: JobId, by: str) -> State:

@@ -33,6 +33,7 @@ lazy from coord.workers.schedules.scheduler.requested_runs import RunRequestChor
 lazy from coord.workers.steward.families import FamilyChore
 lazy from coord.workers.steward.family_stops import FamilyStopChore
 lazy from coord.workers.steward.fan_outs import FanOutChore
+lazy from coord.workers.steward.last_attempts import LastAttemptChore
 lazy from coord.workers.steward.log_retention import LogRetentionChore
 lazy from coord.workers.steward.receipts import ReceiptChore
 lazy from coord.workers.steward.sending_runs import SendingRunChore
@@ -59,6 +60,7 @@ def on_demand_chores(places: Places, timer: Timer) -> Sequence[OnDemandChore]:
         OnDemandChore(
             "stopped families", lambda: FamilyStopChore(), families("sweep"), places.cancels
         ),
+        OnDemandChore("last attempts", lambda: LastAttemptChore(), places.cancels),
         OnDemandChore("sending runs", lambda: SendingRunChore(), families("review")),
         OnDemandChore("resumed families", lambda: ResumeChore(), families("resume")),
         OnDemandChore("events", lambda: EventChore(timer), places.events),

@@ -35,11 +35,23 @@ COLUMNS = ("id", "dead", "retrying", "suspended", "function", "error", "first", 
     metavar="ID",
     help="Run the retrying jobs in this error group now, skipping their retry delay.",
 )
+@click.option(
+    "--end-retries",
+    metavar="ID",
+    help="Give up on the retrying jobs in this error group, after one last attempt.",
+)
 @YES
 @write_out(Format.TABLE)
 @with_job_store
 async def errors(
-    store: JobStore, form: Format, queue: str | None, retry: str, discard: str, wake: str, yes: bool
+    store: JobStore,
+    form: Format,
+    queue: str | None,
+    retry: str,
+    discard: str,
+    wake: str,
+    end_retries: str,
+    yes: bool,
 ) -> None:
     """Group dead, retrying and suspended jobs by error.
 
@@ -56,8 +68,14 @@ async def errors(
         coord errors
         coord errors --retry mail:3f2a9c0d5e7b1a44 --yes
     """
-    if sum(map(bool, (retry, discard, wake))) > 1:
-        raise click.UsageError("--retry, --discard and --wake are mutually exclusive")
+    if sum(map(bool, (retry, discard, wake, end_retries))) > 1:
+        raise click.UsageError(
+            "--retry, --discard, --wake and --end-retries are mutually exclusive"
+        )
+    if end_retries:  # the index does not list the jobs whose retry is due or running
+        action = JobAction("end-retries")
+        await _apply_to_group(store, action, end_retries, "given a last attempt", yes)
+        return
     chosen = retry or discard or wake
     queue = chosen.partition(":")[0] if chosen else queue
     queues = [queue] if queue else await store.queues()
@@ -87,8 +105,15 @@ async def errors(
             hint = f"its jobs are suspended, and `coord job show {group.sample}` says what to do"
         raise NotDone(f"no job is {adjective} with the error {chosen}; {hint}")
     action = JobAction("delete" if discard else "wake" if wake else "retry", only_dead=True)
-    past = "deleted" if discard else "retried"
-    selected = ErrorGroupJobs(store.job_space, action, chosen)
+    await _apply_to_group(store, action, chosen, "deleted" if discard else "retried", yes)
+
+
+async def _apply_to_group(
+    store: JobStore, action: JobAction, group_id: str, past: str, yes: bool
+) -> None:
+    """Confirm and apply an action on an error group. `past` says what is done to its jobs."""
+    is_retry = action.verb == "retry"
+    selected = ErrorGroupJobs(store.job_space, action, group_id)
     plan = await confirm_plan(store.job_space, selected.plan, return_plan, yes)
     count = 0
     left = 0
@@ -96,7 +121,7 @@ async def errors(
     while True:
         statuses, after = await selected.find_page(after, plan.revision)
         ids = [job.id for job in statuses]
-        if retry:
+        if is_retry:
             await announce_restarts(store.job_space, ids)
         refusals = await action.apply_to_all(store, ids)
         announce(refusals.values())
@@ -104,9 +129,13 @@ async def errors(
         count += len(statuses)
         if not after:
             break
-    click.echo(f"{past} {count - left} jobs")
+    if action.verb == "end-retries":
+        click.echo(f"ended the retries of {count - left} jobs")
+    else:
+        click.echo(f"{past} {count - left} jobs")
     if left:
-        advice = "see `coord job retry --help`"
-        if retry:
-            advice += f". If they are no longer needed, run `coord errors --discard {retry}`"
+        command = "end-retries" if action.verb == "end-retries" else "retry"
+        advice = f"see `coord job {command} --help`"
+        if is_retry:
+            advice += f". If they are no longer needed, run `coord errors --discard {group_id}`"
         raise Refused(f"{left} jobs were not {past}; {advice}")

@@ -187,8 +187,7 @@ def discard_a_group(browser):
     yield group_case(browser, "discard", partial(enqueue_dead, browser), ["dead"])
 
 
-@scenario("wake_group")
-def wake_a_group(browser):
+def enqueue_retrying(browser):
     async def fail():
         jobs = browser.jobs
         await jobs.enqueue("mail", Job("send"))
@@ -199,8 +198,33 @@ def wake_a_group(browser):
             token = held.kv.create_revision
             txn = retry(jobs.places, held.id, held.job, "hand", token, failure, 1 << 42)
             assert (await jobs.client.txn(txn.compare, txn.ops)).succeeded
+            return held.id
 
-    yield group_case(browser, "wake", partial(browser.call, fail), ["later", "ready", "ready"])
+    return browser.call(fail)
+
+
+@scenario("wake_group")
+def wake_a_group(browser):
+    fail = partial(enqueue_retrying, browser)
+    yield group_case(browser, "wake", fail, ["later", "ready", "ready"])
+
+
+@scenario("end_retries_group")
+def end_the_retries_of_a_group(browser):
+    fail = partial(enqueue_retrying, browser)
+    yield group_case(browser, "end-retries", fail, ["later", "ready", "ready"])
+
+
+@scenario("end_retries_jobs")
+def end_the_retries_of_a_selection(browser):
+    job_id = enqueue_retrying(browser)
+    yield Case(
+        path="/bulk/jobs/end-retries",
+        body={"ids": [job_id]},
+        shows=("End the retries of the job send?", "last attempt"),
+        is_done=lambda: states(browser) == ["ready"],
+        meanwhile=lambda: change(browser, "cancel", job_id),
+    )
 
 
 @scenario("signal_job")
