@@ -240,6 +240,8 @@ class JobStore:
         """Change the queue or priority of a waiting job, and return its new ID."""
     def wake(self, job_id: JobId | str, *, by: str = ...) -> State:
         """Make a delayed job ready now. If it is running, its next snooze ends immediately."""
+    def end_retries(self, job_id: JobId | str, *, same_error: bool = ..., by: str = ...) -> int:
+        """Give up on a failing job: it makes one last attempt, without waiting for its backoff."""
     def signal(
         self,
         job_id: JobId | str,

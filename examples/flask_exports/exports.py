@@ -14,6 +14,7 @@ from flask import Blueprint, Flask, abort, current_app, redirect, render_templat
 from flask.typing import ResponseReturnValue
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import select
+from sqlalchemy.exc import NoResultFound
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 from coord import CoordError
@@ -58,7 +59,7 @@ class Export(Base):
     content: Mapped[str | None]
 
 
-@jobs.job
+@jobs.job(no_retry_for=[NoResultFound])  # the export may have been deleted
 def write_export(ctx: Context, export_id: int, pages: int) -> None:
     lines = []
     for page in range(1, pages + 1):

@@ -378,7 +378,7 @@ class JobStore:
         """
         return await wakeup.wake(self.job_space, await resolved(self.job_space, job_id), by)
 
-    @recorded("job", last_attempts.ACTION, is_rare=True)
+    @recorded("job", "end retries", is_rare=True)
     async def end_retries(
         self, job_id: JobId | str, *, same_error: bool = False, by: str = ""
     ) -> int:

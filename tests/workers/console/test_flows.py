@@ -16,7 +16,7 @@ from coord.workers.flows.plain_values import encode_value
 from coord.workers.flows.records import SUSPENDED, Kind, Record, Status, encode_record
 from coord.workers.flows.store import FlowStore
 from coord.workers.flows.suspensions import index_op
-from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.job import Attempt, Job, JobId
 from coord.workers.jobs.lifecycle.durable import FlowKeys, Mark, decode_signal, marked
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -196,3 +196,15 @@ def test_a_wake_is_offered_only_for_a_retry(browser: Browser, kind: Kind) -> Non
     path = "/api/v1/jobs/" + waiting(browser, {}, "0/call#1", Record(kind, Status.WAITING))
     assert ("wake" in browser.get(f"{path}/details")["can"]) == (kind is Kind.STEP)
     assert bool(browser.post(f"{path}/wake?preview=true")["refusal"]) == (kind is not Kind.STEP)
+
+
+@pytest.mark.parametrize("failures", [0, 4, 5])
+def test_a_failing_step_shows_its_declaration_and_offers_to_end_its_retries(
+    browser: Browser, failures: int
+) -> None:
+    failed_step = Attempt(failures, "Declined: no") if failures else None
+    job = marked(Job("order", due_unix_ms=2**42, failed_step=failed_step), Mark(1, 0, 1))
+    job_id = browser.call(lambda: browser.jobs.enqueue("mail", job))
+    details = browser.get(f"/api/v1/jobs/{job_id}/details")
+    assert ("end-retries" in details["can"]) == (failures > 0)
+    assert details["declaration"] == ("no_retry_for=[Declined]" if failures == 5 else "")

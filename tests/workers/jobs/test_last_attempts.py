@@ -1,16 +1,24 @@
 """Ending a job's retries has the same effects as waiting for their end."""
 
 import asyncio
+import json
 import logging
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
 from coord.errors import Refused
 from coord.testing.local import in_loop
 from coord.workers import App, AsyncFlow, AsyncKit, Flow, Hooks, Kit, Order, State
+from coord.workers.flows.records import Kind, Record, Status, decode_record
+from coord.workers.jobs.job import Job, JobId, decode_job, encode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.durable import END_RETRIES
 from coord.workers.jobs.operations import last_attempts
 from tests.workers.jobs.test_failing_jobs import DEPENDENTS, Shop, ShopWithParent
+
+GOLDEN = Path(__file__).parents[2] / "golden" / "ended-retries-level-10.json"
 
 
 @pytest.fixture(autouse=True)
@@ -40,11 +48,10 @@ def test_dependent_work_continues_as_after_six_hours(start):
         start(shop)
         kit.advance(minutes=1)
         (failing,) = kit.jobs("out", State.LATER)
-        attempts = shop.calls.count
         assert shop.app.jobs.end_retries(failing.id) == 1
         kit.run()
         assert summarize(shop, kit) == expected
-        assert attempts((-1, 1)) == 1
+        assert shop.calls.count((-1, 1)) == 1
     assert shop.notes == [("report", 1)]
 
 
@@ -239,3 +246,15 @@ async def test_the_request_does_not_apply_to_the_next_step():
     program = Impatient(recovers=True)
     assert await program.play("durable") is State.LATER
     assert program.calls.count("ship") > 5
+
+
+def test_the_stored_form_is_stable():
+    job = Job("send", attempts_max=6, tries=5, _full_attempts_max=10)
+    step = Record(Kind.STEP, Status.WAITING, attempts=5, last_attempt=6)
+    golden = json.loads(GOLDEN.read_text())
+    stored_job = golden["job"].encode()
+    stored_step = bytes.fromhex(golden["step"])
+    assert (encode_job(job), decode_job(stored_job)) == (stored_job, job)
+    assert decode_record(stored_step) == step
+    assert Places().end_retries_request(JobId("mail", "1")).decode() == golden["request"]
+    assert golden["marker"] == END_RETRIES

@@ -38,7 +38,6 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.states import ENDED, State
 
-ACTION = "end retries"
 PAGE_JOBS = 256
 
 
@@ -104,7 +103,7 @@ async def _try_to_end(job_space: JobSpace, status: JobStatus, job: Job, by: str)
     txn = request if is_running else await build_last_attempt_txn(job_space, status, job)
     if not job.is_durable:
         return (await commit(txn.compare, txn.ops)).succeeded
-    action = make_user_action(job_space, ACTION, by)
+    action = make_user_action(job_space, "end retries", by)
     journal_op = FlowKeys(job_space.places, status.id).build_record_action_op(action)
     with if_permitted():  # a role may cancel a durable function without writing its journal
         return (await commit(txn.compare, (*txn.ops, journal_op))).succeeded

@@ -130,6 +130,8 @@ async def _apply_to_group(
         if not after:
             break
     if action.verb == "end-retries":
+        if not count:
+            raise NotDone(f"no job is retrying with the error {group_id}; see `coord errors`")
         click.echo(f"ended the retries of {count - left} jobs")
     else:
         click.echo(f"{past} {count - left} jobs")
