@@ -176,6 +176,23 @@ def test_later_runs_do_not_overtake_a_failing_one(options):
     assert hours == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.parametrize(("options", "expected"), [({}, [2, 1]), ({"catch_up_window": "30m"}, [2])])
+def test_an_independent_period_is_retried_beyond_the_next_run(options, expected):
+    shop = Shop()
+    hours = []
+
+    @shop.app.periodic("0 * * * *", covers="previous hour", overlap="allow", **options)
+    @shop.app.job
+    def load(ctx: Context) -> None:
+        if ctx.run.due.hour == 1 and shop.minute < 110:
+            raise shop.error
+        hours.append(ctx.run.due.hour)
+
+    with shop as kit:
+        kit.advance(minutes=125)
+    assert hours == expected
+
+
 @pytest.mark.parametrize("is_bulk", [False, True])
 def test_keep_keeps_a_failing_call(is_bulk):
     shop = Shop(unique=Unique(key="seat", policy="keep"))
