@@ -4,12 +4,15 @@ The truth is in the log. The checks compare the two after the run.
 """
 
 from collections import Counter
+from typing import Literal
 
 import attrs
 
 from coord.recipes.balancer import Policy
 from coord.recipes.config import Change
 from coord.recipes.monitor import KeyChange
+from coord.recipes.parts.view_cache import SavedCopy
+from coord.recipes.presence import Presence
 from coord.recipes.progress import Progress
 from coord.recipes.registry import Instance
 
@@ -191,6 +194,46 @@ class Followed:
 
 
 @attrs.frozen
+class ViewSample:
+    """What a view showed: its revision, one value, and whether it had an error."""
+
+    revision: int
+    value: bytes | None
+    is_stale: bool
+
+
+@attrs.define(eq=False)
+class CachedStart:
+    """One start of a cached view: the store's revision then, its file, and what it showed."""
+
+    store_revision: int
+    loaded: SavedCopy | None = None
+    samples: list[ViewSample] = attrs.field(factory=list)
+
+
+@attrs.define(eq=False)
+class WebWorker:
+    """One of several processes that register the same address.
+
+    Attributes:
+        presence: its registration.
+        is_passing: what its health check returns.
+        failed_unix_ms: the times of that check's consecutive failures.
+        exit: how it is told to end, after the faults.
+    """
+
+    presence: Presence | None = None
+    is_passing: bool = True
+    failed_unix_ms: list[int] = attrs.field(factory=list)
+    exit: Literal["stop", "crash"] | None = None
+
+    @property
+    def lease(self) -> int:
+        """The lease of its registration, or 0."""
+        return self.presence.lease if self.presence else 0
+
+
+@attrs.frozen
 class ProgressSample:
     """The progress of all tasks at a revision, as seen by a follower."""
 
@@ -229,6 +272,15 @@ class Journal:
     spreads: list[Spread] = attrs.field(factory=list)
     watched: list[Watched] = attrs.field(factory=list)
     followed: list[Followed] = attrs.field(factory=list)
+    cached_starts: list[CachedStart] = attrs.field(factory=list)
+    saved_copies: list[SavedCopy] = attrs.field(factory=list)
+    """Every version of the cache file."""
+    web_workers: list[WebWorker] = attrs.field(factory=list)
+    """The workers that are registered after the faults, and have not been told to end."""
+    unhealthy_since_unix_ms: set[int] = attrs.field(factory=set)
+    """The start of each series of failures that makes a health check unhealthy."""
+    listed_revisions: range = range(0)
+    """The revisions in which nothing excuses a deletion of the workers' key."""
     glances: list[ProgressSample] = attrs.field(factory=list)
     observed: list[list[int]] = attrs.field(factory=list)
     """For each observer of an election, the tokens of the leaders it saw."""

@@ -24,6 +24,8 @@ from simulation.recipes import (
     progress,
     queues,
     registries,
+    shared_instances,
+    stale_starts,
     stored_gates,
 )
 from simulation.recipes.actor import Program
@@ -236,5 +238,15 @@ PARTS = (
             ("deploy", stored_gates.deploy, 0, 0),
         ),
         _check_stored_gate,
+    ),
+    Part(
+        "stale start",
+        (("write", stale_starts.write, 0, 1), ("restart", stale_starts.restart, 1, 1)),
+        stale_starts.check_starts,
+    ),
+    Part(
+        "shared instance",
+        (("work", shared_instances.work, 1, 1), ("supervise", shared_instances.supervise, 0, 0)),
+        shared_instances.check_shared_instance,
     ),
 )

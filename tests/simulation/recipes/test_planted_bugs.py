@@ -42,6 +42,9 @@ from coord.recipes.parts.listing import Listing
 from coord.recipes.progress import Reporter
 from coord.recipes.queue import Claimed, Queue
 from coord.recipes.registry import Instance
+from coord.recipes.services import health
+from coord.recipes.services.registration import Registration
+from coord.recipes.view import View
 from simulation.recipes import holders, queues
 from simulation.recipes.actor import Actor
 from simulation.recipes.campaign import parts_named, run_seed
@@ -360,6 +363,55 @@ def test_a_list_of_instances_that_keeps_those_who_left_is_noticed(
 
     monkeypatch.setattr(Listing, "take", keep)
     _notices("registry: |liveness", "service", 5)
+
+
+async def _forever(*_: object) -> None:
+    await asyncio.Future()
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("name", "planted", "said"),
+    [
+        ("_needs", lambda self, _: self._is_in_outage, "is older than"),
+        ("_why_stale", lambda _: None, "has no error"),
+    ],
+    ids=["prefers an older member", "hides the outage"],
+)
+def test_a_wrong_start_without_a_quorum_is_noticed(
+    monkeypatch: pytest.MonkeyPatch, name: str, planted: object, said: str
+) -> None:
+    monkeypatch.setattr(View, name, planted)
+    _notices(f"stale start: .*{said}", "stale start", 20)
+
+
+@pytest.mark.campaign
+def test_a_view_that_never_catches_up_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    follow = View._follow
+
+    async def follow_unless_started(self: View) -> None:
+        await (_forever() if self._is_in_outage and self._mirror.revision else follow(self))
+
+    monkeypatch.setattr(View, "_follow", follow_unless_started)
+    _notices("liveness: .*restart", "stale start", 20)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("owner", "name", "planted", "said"),
+    [
+        (health, "FAILURES_MAX", 1, "health: .* no check kept failing"),
+        (Registration, "_is_passing", False, "health: 1 of"),
+        (Registration, "_hand_over", _at_once, "hand-over: .*REVOKED"),
+        (Registration, "_until_late", _forever, "hand-over: .*EXPIRED"),
+    ],
+    ids=["unhealthy too soon", "ignores a passing worker", "exits with the key", "no takeover"],
+)
+def test_a_worker_that_mishandles_its_shared_instance_is_noticed(
+    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, planted: object, said: str
+) -> None:
+    monkeypatch.setattr(owner, name, planted)
+    _notices(said, "shared instance", 20)
 
 
 def test_balancer_that_keeps_stale_credit_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
