@@ -92,6 +92,9 @@ class Partitioner:
         self._division = Division()
         self._division_due_s = 0.0
         self._background_loop = BackgroundLoop(f"Partitioner of {item_text(self._prefix)!r}")
+        self._declaration = Declaration(
+            client, RecipeKind.PARTITIONER, self._prefix, members=self._prefix + MEMBERS + b"/"
+        )
         self._has_changed = asyncio.Event()
         self._must_stop = asyncio.Event()
         self._has_left = asyncio.Event()
@@ -151,7 +154,7 @@ class Partitioner:
         self._has_changed = asyncio.Event()
         self._has_left.clear()
         try:
-            async with Declaration(self._client, RecipeKind.PARTITIONER, self._prefix):
+            async with self._declaration:
                 await first_of(self._must_stop.wait(), self._until_stopped(call))
         except _WorkFailed as failed:
             raise failed.error from None
@@ -186,6 +189,7 @@ class Partitioner:
         me = self._member_key(session)
         with session_ends(session):
             await self._client.put(me, self._name, lease=session.lease)
+        self._declaration.note_joined()
         async with Mirror(self._client, self._prefix) as mirror:
             view = PartitionView(self._prefix, session.lease, self._division, mirror.keys.values())
             revision = mirror.revision

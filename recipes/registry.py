@@ -95,7 +95,7 @@ class Registry:
             ttl=ttl,
             drain_key=self._drains(service).key(instance.address),
             health=None if check is None else HealthCheck(check, interval_s, label),
-            declaration=Declaration(self._client, RecipeKind.INSTANCE, prefix),
+            declaration=Declaration(self._client, RecipeKind.INSTANCE, prefix, members=prefix),
         )
 
     async def lookup(self, service: str) -> tuple[Instance, ...]:

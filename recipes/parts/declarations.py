@@ -10,7 +10,8 @@ The first two have a lease of a week, which programs renew daily. Members apply 
 for PREFIX to these keys too (`coord/auth/permission_set.py`). Declaring is best effort: it never
 raises an error of the cluster, and a recipe works the same without it.
 
-Cost: a read and three writes at the start, two writes at the end, and a renewal every 20 s.
+Cost: a read and three writes at the start, up to three writes at the end,
+and a renewal every 20 s.
 """
 
 import asyncio
@@ -27,6 +28,7 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.client.capabilities import implements
+from coord.client.concurrency.tasks import first_of
 from coord.client.retrying import is_closed
 from coord.client.session import Session
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
@@ -100,12 +102,23 @@ class Declaration:
         kind: what the program does.
         prefix: the recipe's prefix.
         details: anything else that readers need. Programs with equal details share one record.
+        members: a prefix under which each program has a leased key, and from which it leaves before
+            the block ends. A program that leaves it empty is the last one, even if a killed program
+            still counts as running. Call `note_joined` whenever this program's key is created.
     """
 
     def __init__(
-        self, client: KeyStore, kind: RecipeKind, prefix: bytes, details: bytes = b""
+        self,
+        client: KeyStore,
+        kind: RecipeKind,
+        prefix: bytes,
+        details: bytes = b"",
+        *,
+        members: bytes | None = None,
     ) -> None:
         self._client = client
+        self._members = members
+        self._has_joined = asyncio.Event()
         self._details = details
         digest = hashlib.blake2s(details, digest_size=8).hexdigest().encode()
         self._folder = DECLARATIONS + b"\0".join((prefix, kind.encode(), digest, b""))
@@ -133,8 +146,13 @@ class Declaration:
         """Delete the declaration when the block ends, unless other programs run with it."""
         self._is_superseded = True
 
+    def note_joined(self) -> None:
+        """Record the start again: while this program was no member, another may have ended last."""
+        self._has_joined.set()
+
     async def __aenter__(self) -> Self:
         if implements(self._client, _Store):
+            self._has_joined = asyncio.Event()
             self._pid = process.pid
             self._task = asyncio.create_task(self._keep(self._client), name="declaration")
         return self
@@ -178,10 +196,11 @@ class Declaration:
             self._running_key = self._folder + _RUNNING + b"%x" % session.lease
             with self._ending_before_close(session):
                 while not session.lost.is_set():
+                    self._has_joined.clear()
                     await client.txn(success=self._start_steps(lease, session))
                     with suppress(TimeoutError):
                         async with asyncio.timeout(RENEWAL_S):
-                            await session.lost.wait()
+                            await first_of(session.lost.wait(), self._has_joined.wait())
                     lease = await self._store_details(client)
 
     def _start_steps(self, lease: int, session: KeptLease) -> list[TxnOp]:
@@ -246,6 +265,9 @@ class Declaration:
         is_counted = ops.exists(self._running_key)
         steps: list[TxnOp] = [end_if_running(1), ops.delete(self._running_key)]
         await self._client.txn([is_counted], steps, [end_if_running(0)])
+        if self._members is not None:  # separately, because a program may not be allowed to read it
+            is_empty = ops.count(self._members, "==", 0)
+            await self._client.txn([is_empty], [ops.delete(self._folder + _UNENDED)])
 
     def _pause_after(self, error: Exception) -> int:
         """Log a failed attempt, and return the seconds until the next one."""

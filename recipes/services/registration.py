@@ -213,6 +213,10 @@ class Registration(Presence):
         if not self._here.is_set():
             self._note_here()
 
+    def _note_here(self) -> None:
+        super()._note_here()
+        self._declaration.note_joined()
+
     async def _read(self) -> _Stored:
         # The drain is read last. A drain in between also changes the key, which fails the write.
         reply = await self._client.get(self.key)

@@ -11,7 +11,12 @@ from coord.client import ops
 from coord.client.auth import permission
 from coord.doctor.finding import Finding
 from coord.recipes import Config, Consumer, IdQueue, Instance, Partitioner, Present, Queue, Registry
-from coord.recipes.parts.declarations import RUNNING_TTL_S, Declaration, RecipeKind
+from coord.recipes.parts.declarations import (
+    RUNNING_TTL_S,
+    Declaration,
+    RecipeKind,
+    read_declarations,
+)
 from coord.recipes.registry import encode
 from coord.recipes.services.records import Marks, Unhealthy, with_marks
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
@@ -130,6 +135,70 @@ async def test_a_service_without_instances_is_reported_if_they_died_or_are_neede
     async with Declaration(site.client, RecipeKind.INSTANCE, b"services/search/"):
         await site.kill_all()
         assert await site.problems() == unavailable
+
+
+async def serve(site: Site) -> None:
+    async with Registry(site.client).register("search", Instance("a:1"), ttl=5):
+        await asyncio.Future()
+
+
+async def collect_logs(site: Site) -> None:
+    async def collect(_: object) -> None:
+        await asyncio.Future()
+
+    partitioner = Partitioner(site.client, "logs/", "me", ttl=5)
+    await partitioner.add("machine")
+    await partitioner.run(collect)
+
+
+async def start(program: Any, site: Site) -> asyncio.Task[None]:
+    running = asyncio.create_task(program(site))
+    await settle(200)
+    return running
+
+
+async def stop(running: asyncio.Task[None]) -> None:
+    running.cancel()
+    await asyncio.wait([running])
+
+
+PROGRAMS = pytest.mark.parametrize(
+    ("program", "kind", "prefix"),
+    [
+        (serve, RecipeKind.INSTANCE, b"services/search/"),
+        (collect_logs, RecipeKind.PARTITIONER, b"logs/"),
+    ],
+    ids=["instance", "partitioner"],
+)
+
+
+@PROGRAMS
+@in_loop
+async def test_a_normal_end_soon_after_a_crash_is_not_reported(program, kind, prefix) -> None:
+    site = Site()
+    async with Declaration(site.client, kind, prefix):  # what is left of the killed program
+        await stop(await start(program, site))
+        await site.kill_all()
+        assert await site.problems() == []
+
+
+@PROGRAMS
+@in_loop
+async def test_a_program_that_rejoins_after_the_last_end_has_not_ended(
+    program, kind, prefix
+) -> None:
+    site = Site()
+    rejoining = await start(program, site)
+    (membership,) = (session for session in site.cluster.sessions if session.ttl_ms == 5_000)
+    async with Declaration(site.client, kind, prefix, members=b"empty/"):
+        await settle()
+    assert [each.has_ended for each in await read_declarations(site.client, prefix)] == [True]
+    membership.stall()
+    site.cluster.advance(by=6)
+    membership.wake()
+    await settle(200)
+    assert [each.has_ended for each in await read_declarations(site.client, prefix)] == [False]
+    await stop(rejoining)
 
 
 @in_loop
