@@ -92,8 +92,9 @@ async def read_started_backlogs(
         if backlog and backlog.is_stalled(now):
             own_groups = (group for group in groups if (group.queue, group.name) == function)
             examined = await _read_retrying(job_space, own_groups, sample_size)
-            report = await blocked_work.read(dict(islice(sample.items(), sample_size)) | examined)
-            backlog = _with_blocked_work(backlog, report) if report else backlog
+            examined |= islice(sample.items(), sample_size)
+            if report := await blocked_work.read(examined):
+                backlog = _with_blocked_work(backlog, report, len(examined))
             backlogs.append(_with_bounding_option(backlog, sample.values(), now))
     backlogs += [
         _build_unanswered_backlog(job_id, job, overview)
@@ -243,12 +244,13 @@ async def _read_retrying(
     return {job_id: job for job_id, kv in ids_and_kvs if kv and (job := decode_job(kv.value))}
 
 
-def _with_blocked_work(backlog: Backlog, report: BlockedWork) -> Backlog:
+def _with_blocked_work(backlog: Backlog, report: BlockedWork, examined: int) -> Backlog:
     """Add the work that waits for failing jobs, and the ways to end that wait."""
+    scope = f"coord has examined {examined} of them" if examined < backlog.count else ""
     return evolve(
         backlog,
-        why="; ".join(filter(None, (backlog.why, report.describe()))),
-        safe_why="; ".join(filter(None, (backlog.why, report.describe(is_safe=True)))),
+        why="; ".join(filter(None, (backlog.why, scope, report.describe()))),
+        safe_why="; ".join(filter(None, (backlog.why, scope, report.describe(is_safe=True)))),
         remedy=(*backlog.remedy, report.remedy),
     )
 

@@ -7,7 +7,7 @@ import pytest
 
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.calls.new_job import NewJob
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Attempt, Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
@@ -126,6 +126,21 @@ def test_a_job_is_cancelled_and_deleted_on_its_page(served: Served, page: Page) 
     page.click("dialog button", "Delete")
     page.wait_for("h1", "Jobs")
     assert counts(served, "mail") == {}
+
+
+def test_a_failing_job_names_the_waiting_work_and_its_retries_are_ended(
+    served: Served, page: Page
+) -> None:
+    job = Job("send", due_unix_ms=2**42, attempts_max=10, limits=("@order.ann",))
+    failing = job.with_attempt(Attempt(5, '  File "shop.py", line 1, in send\nDeclined: no'))
+    job_id = served.do(lambda jobs: jobs.enqueue("mail", failing))
+    served.do(lambda jobs: jobs.enqueue("mail", job))
+    page.open(f"{served.address}/jobs/{job_id}")
+    page.wait_for("main", "1 job with order key ann")
+    page.wait_for("main code", "no_retry_for=[Declined]")
+    page.confirm("button", "End retries")
+    page.wait_for("#message", "End retries")
+    assert counts(served, "mail") == {State.PARKED: 1, State.LATER: 1}
 
 
 def test_a_schedule_is_created_run_paused_removed_and_restored(served: Served, page: Page) -> None:

@@ -144,5 +144,7 @@ def test_only_a_sample_of_many_failing_jobs_is_examined(monkeypatch):
             shop.send.enqueue(item)
         kit.advance(seconds=20)
         monkeypatch.setattr(BlockedWorkReader, "read", count)
-        assert "at least 3 more order keys" in find_failing(kit).summary
+        summary = find_failing(kit).summary
+        assert "examined 6 of them" in summary
+        assert "at least 3 more order keys" in summary
         assert sizes == [6]
