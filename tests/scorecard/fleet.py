@@ -32,7 +32,7 @@ from simulation.cluster.virtual_loop import VirtualLoop
 WORKER_NAMES = ("first", "second")
 SLOTS = 4
 SESSION_TTL_MS = 86_400_000  # long, so that few renewals have to be simulated
-POLL_S = 15
+POLL_S = 30  # the longest of the workers' brief waits, that of the circuit breaker
 SHUTDOWN_S = 60
 
 
@@ -201,7 +201,6 @@ class Fleet:
         self._timer.advance(step_ms)
         if self.now >= self._loop_time + POLL_S:
             self._loop_time = self.now
-            self._run_until_idle()
             self._polled_revision = store.revision
 
     def _close(self) -> None:

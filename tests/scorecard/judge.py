@@ -242,8 +242,9 @@ class Judge:
         )
 
     def _is_reaction_overdue(self, intent: Intent, cause: Intent) -> bool:
-        # After the error of a library, the function is suspended until a person decides.
-        if intent.reaction == "undo" and not isinstance(self._situation.make_error(), ServiceError):
+        # After the error of a library, also a wrapped one, a person decides about the undos.
+        error = self._situation.make_error()
+        if intent.reaction == "undo" and not isinstance(error.__cause__ or error, ServiceError):
             return False
         given_up_at = cause.due + self._world.program.patience + GIVING_UP_TIME
         return self._has_only_failed(cause) and given_up_at < self._world.end

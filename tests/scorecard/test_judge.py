@@ -209,6 +209,12 @@ def test_a_fallback_must_run_in_the_end():
     assert Fault.LOST in judge("404", [CALL, FALLBACK], [], failures=[0])
 
 
+@pytest.mark.parametrize(("situation", "is_lost"), [("own", True), ("from", False), ("404", False)])
+def test_an_undo_may_wait_for_a_person_only_after_the_error_of_a_library(situation, is_lost):
+    intents = [CALL, evolve(FALLBACK, reaction="undo")]
+    assert (Fault.LOST in judge(situation, intents, [], failures=[0])) == is_lost
+
+
 def test_a_paused_run_must_become_a_hole_and_not_run_later():
     intents = [evolve(CALL, is_scheduled=True)]
     assert judge("pause", intents, []) == {Fault.LOST}
