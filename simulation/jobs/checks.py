@@ -14,8 +14,8 @@ from coord.workers.gates.gate import Gate, GateState, decode
 from coord.workers.jobs.job import JobId, JobOutcome, decode_job, encode_outcome, enqueued_revision
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import ENDED, State
-from coord.workers.limits.ledger import refund_in
 from coord.workers.limits.rule import Rule, decode_rule
+from coord.workers.limits.token_log import refund_in
 from simulation.cluster.violation import Violation
 from simulation.jobs.functions import CHILD
 from simulation.jobs.job_keys import JobKey, Kind, parse_job_key
@@ -66,9 +66,9 @@ class JobLog:
 
     def _has_refund(self, events: Sequence[Event], limit: str) -> bool:
         """Whether a worker returns the token of a job that it postpones or leaves."""
-        ledger = self._places.spent(limit)
+        token_log = self._places.spent(limit)
         return any(
-            event.kv.key.startswith(ledger) and refund_in(event.kv.value) for event in events
+            event.kv.key.startswith(token_log) and refund_in(event.kv.value) for event in events
         )
 
     def _take(self, revision: int, events: Sequence[Event]) -> None:

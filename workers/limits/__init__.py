@@ -13,7 +13,7 @@ Deciding which job may start:
   usage, bucket   slots in use, and tokens left (no I/O)
   fair_windows    how many jobs a fair limit admits, from the slots of the workers (no I/O)
   terms           the conditions under which a job is admitted (no I/O)
-  ledger          tokens that producers have taken without the steward (no I/O)
+  token_log       tokens that producers have taken without the steward (no I/O)
   default_costs   the cost of a job that omits its cost argument
   demand          estimates how many jobs a rate would admit with more workers
 

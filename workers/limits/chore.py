@@ -18,8 +18,9 @@ Terms:
 - A *lane* has the parked jobs with the same priority and limits. Lanes take turns.
 - A *line* has the jobs with one order key, of which only the oldest may start.
 - A limit's *room* is how many more jobs or cost units it admits.
-- A *bucket* holds the tokens of a rate limit. Its *ledger* records the tokens that producers have
-  taken. The admission of a *metered* job is marked as pending until its worker reports the start.
+- A *bucket* holds the tokens of a rate limit. Its *token log* records the tokens that producers
+  have taken. The admission of a *metered* job is marked as pending until its worker reports the
+  start.
 - A *permit* lets workers give the slot of a finished job to the next job of its lane.
 - The *fence* is a condition that stops the transactions of an earlier start of this chore.
 """
@@ -60,7 +61,6 @@ from coord.workers.jobs.operations.debounce import is_debounced, release_key
 from coord.workers.limits.default_costs import DefaultCosts
 from coord.workers.limits.fair_turns import FairTurns
 from coord.workers.limits.lanes import LaneKey
-from coord.workers.limits.ledger import settlement_ops
 from coord.workers.limits.mirror import LimitMirror
 from coord.workers.limits.orphans import LINES_MAX, remove_orphans
 from coord.workers.limits.permits import Permits
@@ -70,6 +70,7 @@ from coord.workers.limits.rule import queue_of
 from coord.workers.limits.superseded_retries import wake_superseded
 from coord.workers.limits.terms import AdmissionRequirements
 from coord.workers.limits.tickets import ITEM_CHARS, Ticket, job_of, queue_in
+from coord.workers.limits.token_log import settlement_ops
 from coord.workers.limits.work_queue import WorkQueue
 from coord.workers.steward.bulk_reads import read_neighbours
 from coord.workers.steward.chore import (
@@ -200,10 +201,10 @@ class _Admission:
         now_unix_ms = self._timer.now_unix_ms()
         for name, has_spent in self._mirror.metered.items():
             is_crowded = usage.is_crowded(name, now_unix_ms)
-            # A crowded ledger would soon deny producers tokens that exist, so settle it now.
+            # A crowded token log would soon deny producers tokens that exist, so settle it now.
             if has_spent and is_crowded:
                 self._limits.call([name])
-            elif usage.has_rate(name) or usage.list_limits_with_ledgers(name):
+            elif usage.has_rate(name) or usage.list_limits_with_token_logs(name):
                 self._schedule_rounds({name: now_unix_ms})
         self._mirror.metered.clear()
 
@@ -217,12 +218,12 @@ class _Admission:
         self._limits.call_at(round_times)
 
     async def _invite_producers(self) -> None:
-        """Let producers admit jobs during this tenure, after giving every bucket a ledger."""
+        """Let producers admit jobs during this tenure, after giving every bucket a token log."""
         mirror = self._mirror
         now_unix_ms = self._timer.now_unix_ms()
         ops_per_bucket = [
             _spend_and_build_bucket_ops(self._tenure, mirror, name, now_unix_ms)
-            for name in mirror.without_ledger
+            for name in mirror.without_token_log
         ]
         await commit_txns(
             self._tenure,
@@ -686,7 +687,7 @@ class _Round:
         return txns + [PendingTxn((self._fence,), operations) for operations in deletions]
 
     def _is_unsaved(self, name: str) -> bool:
-        """Tell whether to store a bucket; its ledger does not matter while jobs wait for it."""
+        """Tell whether to store a bucket; its token log does not matter while jobs wait for it."""
         usage = self._usage
         now_unix_ms = self._now_unix_ms
         if usage.is_unsaved(name, now_unix_ms):

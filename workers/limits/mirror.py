@@ -13,16 +13,16 @@ from functools import lru_cache, partial
 
 from coord.client import ops
 from coord.protocol.model import Event, EventKind, KeyValue
-from coord.workers.jobs.admission.direct_admission import SEE_LEDGER
+from coord.workers.jobs.admission.direct_admission import SEE_TOKEN_LOG
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import read_admission
 from coord.workers.limits.backlog import Backlog
 from coord.workers.limits.bucket import decode_bucket
-from coord.workers.limits.ledger import BALANCE, bucket_in, refund_in
 from coord.workers.limits.rule import is_pattern
 from coord.workers.limits.terms import terms_of
 from coord.workers.limits.tickets import ENTRY, Ticket, is_ticket, queue_in, ticket_of
+from coord.workers.limits.token_log import BALANCE, bucket_in, refund_in
 from coord.workers.limits.usage import REMEMBERED_MAX, Usage
 
 
@@ -35,9 +35,9 @@ class LimitMirror:
         usage: rules, admitted jobs and buckets.
         terms: returns the `AdmissionRequirements` for the limits of a job.
         revision: all changes up to this revision are known.
-        metered: the limits whose bucket or ledger may be out of date, each with whether a producer
-            has taken tokens; cleared by the reader.
-        without_ledger: the limits whose bucket has no balance in a ledger, with its revision.
+        metered: the limits whose bucket or token log may be out of date, each with whether a
+            producer has taken tokens; cleared by the reader.
+        without_token_log: the limits whose bucket has no balance in a token log, with its revision.
     """
 
     def __init__(self, client: JobClient, places: Places, revision: int) -> None:
@@ -45,12 +45,12 @@ class LimitMirror:
         self.backlog = Backlog()
         self.lanes = self.backlog.lanes
         self.metered: dict[str, bool] = {}
-        self.without_ledger: dict[str, int] = {}
+        self.without_token_log: dict[str, int] = {}
         self.usage = Usage()
         self.terms = lru_cache(REMEMBERED_MAX)(partial(terms_of, places, self.usage))
         self.revision = self._first_revision = revision
-        self._in_ledger: set[str] = set()
-        """The limits whose bucket key said SEE_LEDGER. Other buckets already count their ledger."""
+        self._in_token_log: set[str] = set()
+        """The limits whose bucket key said SEE_TOKEN_LOG. Other buckets include their log."""
         self._client = client
         self._prefix = places.limits
         self._tails: deque[tuple[bytes, bytes]] = deque()
@@ -117,9 +117,11 @@ class LimitMirror:
                 changed_rules.append(name)
                 limits_to_wake |= dict.fromkeys(self._apply_rule_event(name, part, job, event))
             elif part == b"spent":
-                is_owed = is_put and job != BALANCE
-                self.usage.set_spent(name, job, event.kv if is_put else None, is_owed=is_owed)
-                self.metered |= {name: True} if is_owed else {}
+                is_uncharged = is_put and job != BALANCE
+                self.usage.set_spent(
+                    name, job, event.kv if is_put else None, is_uncharged=is_uncharged
+                )
+                self.metered |= {name: True} if is_uncharged else {}
             elif part == b"line":
                 (self.backlog.enter_line if is_put else self.backlog.leave_line)(name, job)
         if events:
@@ -138,7 +140,7 @@ class LimitMirror:
             self.usage.set_pause(name, pause, is_set=is_put)
             return [name]
         self._set_rule(name, event.kv if is_put else None)
-        self.metered.update(dict.fromkeys(self.usage.list_limits_with_ledgers(name), False))
+        self.metered.update(dict.fromkeys(self.usage.list_limits_with_token_logs(name), False))
         return self.lanes.limits(name[:-1]) if is_pattern(name) else [name]
 
     def _take(self, kvs: Sequence[KeyValue]) -> list[str]:
@@ -166,21 +168,21 @@ class LimitMirror:
         return limit_names
 
     def _load_token_key(self, name: str, part: bytes, entry: bytes, kv: KeyValue) -> None:
-        """Note a bucket, or a key of the ledger that follows it."""
+        """Note a bucket, or a key of the token log that follows it."""
         bucket = None
-        if part == b"bucket" and kv.value == SEE_LEDGER:
-            self._in_ledger.add(name)
+        if part == b"bucket" and kv.value == SEE_TOKEN_LOG:
+            self._in_token_log.add(name)
         elif part == b"bucket":
             bucket = decode_bucket(kv.value)
-            self.without_ledger[name] = kv.mod_revision
+            self.without_token_log[name] = kv.mod_revision
         elif entry == BALANCE:
-            self.usage.set_spent(name, entry, kv, is_owed=False)
-            bucket = bucket_in(kv.value) if name in self._in_ledger else None
-            if self.without_ledger.get(name) == kv.mod_revision:
-                del self.without_ledger[name]
+            self.usage.set_spent(name, entry, kv, is_uncharged=False)
+            bucket = bucket_in(kv.value) if name in self._in_token_log else None
+            if self.without_token_log.get(name) == kv.mod_revision:
+                del self.without_token_log[name]
         elif kv.mod_revision <= self._first_revision:  # newer ones come by the watch
-            is_owed = name in self._in_ledger and not refund_in(kv.value)
-            self.usage.set_spent(name, entry, kv, is_owed=is_owed)
+            is_uncharged = name in self._in_token_log and not refund_in(kv.value)
+            self.usage.set_spent(name, entry, kv, is_uncharged=is_uncharged)
         if bucket:
             self.usage.set_bucket(name, bucket, kv.mod_revision)
 

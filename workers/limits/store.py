@@ -17,7 +17,7 @@ from coord.recipes.parts.key_counts import count_by_folder
 from coord.recipes.parts.paging import Pages, read_each, read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.activity import ActivityLog, recorded
-from coord.workers.jobs.admission.direct_admission import SEE_LEDGER
+from coord.workers.jobs.admission.direct_admission import SEE_TOKEN_LOG
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.limit_names import QUEUE, rule_names
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
@@ -32,7 +32,6 @@ from coord.workers.limits.bucket import Bucket, decode_bucket, deduct_tokens
 from coord.workers.limits.default_costs import DefaultCosts
 from coord.workers.limits.fair_windows import FairWindows
 from coord.workers.limits.kind import LimitKind
-from coord.workers.limits.ledger import bucket_in, units_after
 from coord.workers.limits.rule import (
     NUMBER_MAX,
     Limit,
@@ -43,6 +42,7 @@ from coord.workers.limits.rule import (
     stored_rule,
     with_window,
 )
+from coord.workers.limits.token_log import bucket_in, units_after
 from coord.workers.limits.usage import bucket_of, capacity, room_of
 from coord.workers.reconcile.reconciler import collect
 
@@ -50,7 +50,7 @@ LIMITS_MAX = 160  # per read
 ENTRIES_MAX = 10_000  # per read
 QUEUES_MAX = 100  # queues whose first jobs are merged
 _COUNTED = (b"admitted/", b"waiting/", b"pause/")
-_IN_LEDGER = Bucket(0, 0)  # in a view, until its ledger was read
+_IN_TOKEN_LOG = Bucket(0, 0)  # in a view, until its token log was read
 
 log = logging.getLogger("coord.workers")
 
@@ -172,19 +172,19 @@ async def read_limits(
                 entries=entries,
             )
     return await _add_admitted_units(
-        client, places, await _add_ledger_buckets(client, places, views, now_unix_ms)
+        client, places, await _add_token_log_buckets(client, places, views, now_unix_ms)
     )
 
 
-async def _add_ledger_buckets(
+async def _add_token_log_buckets(
     client: JobClient, places: Places, views: dict[str, LimitView], now_unix_ms: int
 ) -> dict[str, LimitView]:
-    """Fill in the buckets that producers have taken tokens from, by reading their ledgers."""
-    ledger_views = [view for view in views.values() if view.bucket is _IN_LEDGER]
+    """Fill in the buckets that producers have taken tokens from, by reading their token logs."""
+    token_log_views = [view for view in views.values() if view.bucket is _IN_TOKEN_LOG]
     replies = await read_each(
-        client, [ops.get(places.spent(view.name), prefix=True) for view in ledger_views]
+        client, [ops.get(places.spent(view.name), prefix=True) for view in token_log_views]
     )
-    for view, reply in zip(ledger_views, replies, strict=True):
+    for view, reply in zip(token_log_views, replies, strict=True):
         entries = list(reply.kvs)
         stored_bucket = None
         revision = 0
@@ -262,7 +262,7 @@ async def count_limits(client: JobClient, places: Places, now_unix_ms: int) -> l
         )
         for name in names
     }
-    views = await _add_ledger_buckets(client, places, views, now_unix_ms)
+    views = await _add_token_log_buckets(client, places, views, now_unix_ms)
     views = await _add_windows(client, places, views)
     return list((await _add_admitted_units(client, places, views)).values())
 
@@ -318,13 +318,15 @@ def _build_view(
     bucket_and_revision = (
         (decode_bucket(bucket.value), bucket.mod_revision) if bucket else (None, 0)
     )
-    is_in_ledger = bucket is not None and bucket.value == SEE_LEDGER
+    is_in_token_log = bucket is not None and bucket.value == SEE_TOKEN_LOG
     admitted, waiting, pauses = counts
     return LimitView(
         name=name,
         rule=stored.rule,
         rule_revision=stored.revision,
-        bucket=_IN_LEDGER if is_in_ledger else bucket_of(stored, *bucket_and_revision, now_unix_ms),
+        bucket=_IN_TOKEN_LOG
+        if is_in_token_log
+        else bucket_of(stored, *bucket_and_revision, now_unix_ms),
         admitted=admitted,
         waiting_count=waiting,
         waiting=tuple(sorted(entries, key=lambda entry: (entry[0].item, entry[0].queue))),

@@ -27,7 +27,6 @@ from coord.workers.limits.bucket import (
     tokens_unix_ms,
     with_pending,
 )
-from coord.workers.limits.ledger import BALANCE, refund_in, units_after, units_in
 from coord.workers.limits.rule import (
     NUMBER_MAX,
     Limit,
@@ -38,6 +37,7 @@ from coord.workers.limits.rule import (
     with_window,
 )
 from coord.workers.limits.tickets import Ticket, is_ticket, queue_in
+from coord.workers.limits.token_log import BALANCE, refund_in, units_after, units_in
 
 REMEMBERED_MAX = 8192  # limits whose rule is not looked up again
 
@@ -80,7 +80,7 @@ class Usage:
     """The rules, admitted jobs and buckets of all limits.
 
     A ticket is the compact form of a job's ID. A bucket holds the tokens of a rate limit. Its
-    ledger is a stored balance, followed by an entry for the tokens that each producer has taken
+    token log is a stored balance, followed by an entry for the tokens that each producer has taken
     since. A metered job is "pending" from its admission until its worker reports the start.
     """
 
@@ -106,10 +106,10 @@ class Usage:
         self._pauses: dict[str, set[bytes]] = {}
         self._unsaved: set[str] = set()
         """The limits whose stored bucket has another number of pending jobs."""
-        self._ledgers: dict[str, dict[bytes, int]] = {}
-        """The tokens in each key of the ledgers."""
+        self._token_logs: dict[str, dict[bytes, int]] = {}
+        """The tokens in each key of the token logs."""
         self._uncharged_entries: dict[str, list[KeyValue]] = {}
-        """The ledger entries whose tokens are yet to be taken from the buckets."""
+        """The token log entries whose tokens are yet to be taken from the buckets."""
 
     def set_rule(self, name: str, kv: KeyValue | None) -> None:
         """Store a rule from its key; for None, forget the rule and its bucket."""
@@ -337,23 +337,25 @@ class Usage:
 
     # --- rates ---
 
-    def set_spent(self, limit: str, name: bytes, kv: KeyValue | None, *, is_owed: bool) -> None:
-        """Record a ledger entry, or None for its deletion; `is_owed` charges it to the bucket."""
-        ledger = self._ledgers.setdefault(limit, {})
+    def set_spent(
+        self, limit: str, name: bytes, kv: KeyValue | None, *, is_uncharged: bool
+    ) -> None:
+        """Record a log entry, or None for its deletion; `is_uncharged` charges it to the bucket."""
+        token_log = self._token_logs.setdefault(limit, {})
         if kv is None:
-            ledger.pop(name, None)
+            token_log.pop(name, None)
         else:
-            ledger[name] = units_in(kv.value)
-            if is_owed:
+            token_log[name] = units_in(kv.value)
+            if is_uncharged:
                 self._uncharged_entries.setdefault(limit, []).append(kv)
-        if not ledger:
-            del self._ledgers[limit]
+        if not token_log:
+            del self._token_logs[limit]
 
-    def list_limits_with_ledgers(self, name: str) -> list[str]:
-        """Return the limits with a ledger: the one named, or those of a pattern."""
+    def list_limits_with_token_logs(self, name: str) -> list[str]:
+        """Return the limits with a token log: the one named, or those of a pattern."""
         if is_pattern(name):
-            return [limit for limit in self._ledgers if limit.startswith(name[:-1])]
-        return [name] if name in self._ledgers else []
+            return [limit for limit in self._token_logs if limit.startswith(name[:-1])]
+        return [name] if name in self._token_logs else []
 
     def lacking(self, limit: str, now_unix_ms: int) -> int:
         """Bring the bucket of a limit up to date; return how many tokens it lacks of the burst."""
@@ -361,22 +363,22 @@ class Usage:
         return missing_tokens(stored.rule, bucket) if stored.rule and bucket else 0
 
     def is_settled(self, limit: str, now_unix_ms: int) -> bool:
-        """Tell whether the ledger of a limit is only a balance that is still right."""
-        ledger = self._ledgers.get(limit) or {BALANCE: 0}
-        return ledger == {BALANCE: self.lacking(limit, now_unix_ms)}
+        """Tell whether the token log of a limit is only a balance that is still right."""
+        token_log = self._token_logs.get(limit) or {BALANCE: 0}
+        return token_log == {BALANCE: self.lacking(limit, now_unix_ms)}
 
     def is_crowded(self, limit: str, now_unix_ms: int) -> bool:
-        """Tell whether a ledger will soon keep producers from tokens that the bucket has.
+        """Tell whether a token log will soon keep producers from tokens that the bucket has.
 
-        This is true if the ledger has more than half of SUMMED_MAX entries, or if the bucket has
-        regained tokens, and at least twice as many as the ledger still offers.
+        This is true if the token log has more than half of SUMMED_MAX entries, or if the bucket has
+        regained tokens, and at least twice as many as the token log still offers.
         """
-        ledger = self._ledgers.get(limit, {})
+        token_log = self._token_logs.get(limit, {})
         rule = self._rule_of(limit).rule
-        total = sum(ledger.values())
+        total = sum(token_log.values())
         regained = total - self.lacking(limit, now_unix_ms)
         is_tight = rule is not None and regained > 0 and regained >= 2 * (rule.burst_max - total)
-        return is_tight or len(ledger) > SUMMED_MAX // 2
+        return is_tight or len(token_log) > SUMMED_MAX // 2
 
     def spend(
         self, limit: str, count: int, now_unix_ms: int, metered: Sequence[Ticket] = ()
@@ -450,7 +452,7 @@ class Usage:
         if (limit in self._rules or limit in self._pending) and self.has_rate(limit):
             return False
         self._unsaved.discard(limit)
-        return self._buckets.pop(limit, None) is not None or limit in self._ledgers
+        return self._buckets.pop(limit, None) is not None or limit in self._token_logs
 
     def _refresh_bucket(self, limit: str, now_unix_ms: int) -> tuple[StoredRule, Bucket | None]:
         """Bring a limit's bucket up to date, and return its rule and that bucket.

@@ -8,8 +8,8 @@ from coord import aio
 from coord.protocol.model import Cause, Event, EventKind
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
-from coord.workers.limits.ledger import bucket_in
 from coord.workers.limits.rule import Rule
+from coord.workers.limits.token_log import bucket_in
 from simulation.chaos.jobs.cancellations import StopLog
 from simulation.cluster.violation import Violation
 from simulation.jobs.flow_rules import FlowRules
@@ -36,7 +36,7 @@ class Observer:
         self.serving: set[str] = set()
         """The names of the live workers."""
         self._places = places
-        self._ledger = places.spent(paced_limit)
+        self._token_log = places.spent(paced_limit)
         self._admitted = places.admitted(paced_limit)
         self._lost_s: dict[JobId, float] = {}
         self._return_revisions: dict[str, tuple[float, int]] = {}
@@ -111,12 +111,12 @@ class Observer:
 
     def _record_admissions(self, events: list[Event]) -> None:
         puts = [event.kv for event in events if event.kind is EventKind.PUT]
-        bucket = next((bucket_in(kv.value) for kv in puts if kv.key == self._ledger), None)
+        bucket = next((bucket_in(kv.value) for kv in puts if kv.key == self._token_log), None)
         # A worker writes the entry again when it reports the start.
         count = sum(kv.version == 1 and kv.key.startswith(self._admitted) for kv in puts)
         if bucket is not None:
             self.paced.append((bucket.at_unix_ms, count))
-        elif count and any(kv.key.startswith(self._ledger) for kv in puts):
+        elif count and any(kv.key.startswith(self._token_log) for kv in puts):
             # A producer knows no time, so the tokens must have been there at the last balance.
             self.paced.append((self.paced[-1][0] if self.paced else 0, count))
         elif count:

@@ -23,10 +23,10 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits import mirror, usage
 from coord.workers.limits.bucket import Bucket, decode_bucket, encode_bucket, filled, tokens
 from coord.workers.limits.chore import SETTLE_MS, AdmissionChore
-from coord.workers.limits.ledger import settlement_ops
 from coord.workers.limits.pauses import pause_limit
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore, count_limits
+from coord.workers.limits.token_log import settlement_ops
 from coord.workers.testing.hand_timer import HandTimer
 from simulation.jobs.harness.job_world import JobWorld, at_work, read_held
 from simulation.jobs.harness.steward_term import new_term
@@ -170,7 +170,7 @@ async def test_a_new_steward_knows_the_tokens_that_producers_have_taken(is_settl
 
 
 @in_loop
-async def test_a_steward_that_knows_no_ledger_finds_the_bucket_empty() -> None:
+async def test_a_steward_that_knows_no_token_log_finds_the_bucket_empty() -> None:
     scene, rule = await _with_silent_steward(), Limit(rate=1, burst=10)
     await scene.limits.set("a", rule)
     await scene.learn("a")
@@ -200,7 +200,7 @@ async def test_settling_keeps_the_tokens_that_the_steward_has_not_heard_of() -> 
 
 
 @in_loop
-async def test_producers_heed_a_bucket_that_was_stored_without_a_ledger() -> None:
+async def test_producers_heed_a_bucket_that_was_stored_without_a_token_log() -> None:
     scene = _Scene()
     await scene.limits.set("t.*", Limit(rate=1, burst=5))
     await scene.client.put(scene.places.spent("t.a"), b"1", sequence=True)  # it is in the bucket
@@ -250,7 +250,7 @@ async def test_spent_tokens_end_with_their_rule(rule: Limit | None) -> None:
 
 
 @in_loop
-async def test_a_role_without_the_ledger_still_admits_under_other_limits(
+async def test_a_role_without_the_token_log_still_admits_under_other_limits(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     scene = await _with_silent_steward()

@@ -13,14 +13,14 @@ from coord.workers.jobs.job import decode_job
 from coord.workers.jobs.lifecycle.transitions import admit_if
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.bucket import Bucket
-from coord.workers.limits.ledger import refund_in, refund_op, settlement_ops, units_in
+from coord.workers.limits.token_log import refund_in, refund_op, settlement_ops, units_in
 from coord.workers.pipelines.spec import JobTemplate
 from simulation.jobs.harness.job_world import JobWorld
 from simulation.jobs.harness.steward_term import new_term
 
 pytestmark = pytest.mark.quick
 
-LEDGER = json.loads((Path(__file__).parents[2] / "golden/ledger-1.json").read_text())
+TOKEN_LOG = json.loads((Path(__file__).parents[2] / "golden/ledger-1.json").read_text())
 REFUND = json.loads((Path(__file__).parents[2] / "golden/ledger-refund-1.json").read_text())
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden/admission.json").read_text())
 LIMITS = ("api", "@order.account.7")
@@ -66,10 +66,10 @@ async def test_a_direct_admission_is_written_as_in_the_golden_file():
     await jobs.enqueue("q", Job("f", {"n": 3}, limits=("api",)))
     stored = {kv.key: kv.value for kv in (await world.client.get(b"coord/", prefix=True)).kvs}
     stored[places.invitation] = stored[places.invitation].hex().encode()
-    for key, value in LEDGER["keys"].items():
+    for key, value in TOKEN_LOG["keys"].items():
         assert stored[key.encode()] == value.encode()
     (kv,) = (await world.client.get(world.q.ready, prefix=True)).kvs
-    job, golden = decode_job(kv.value), msgspec.json.decode(LEDGER["job"], type=Job)
+    job, golden = decode_job(kv.value), msgspec.json.decode(TOKEN_LOG["job"], type=Job)
     assert job == msgspec.structs.replace(golden, args={"n": 3}, limits=("api",))
 
 

@@ -2,9 +2,9 @@
 
 The store checks that the rules are unchanged since this producer last read them, that no job waits,
 that the current steward has invited producers, and that the job fits. A concurrency limit counts
-the admitted jobs, and a rate limit counts the spent tokens (`limits.ledger`). No clock is involved.
-If a check fails, the same transaction parks the job for the steward, and reads the rules for the
-next job.
+the admitted jobs, and a rate limit counts the spent tokens (`limits.token_log`). No clock is
+involved. If a check fails, the same transaction parks the job for the steward, and reads the rules
+for the next job.
 
 No limit is exceeded, because the steward only admits jobs that it has seen waiting. By then it has
 seen every earlier direct admission, and the waiting job prevents any later one.
@@ -49,8 +49,8 @@ REMEMBERED_MAX = 10_000
 AGAIN_MS = 60_000
 REPORT_MS_MIN = 20
 REPORT_MS_MAX = 500
-SEE_LEDGER = b'{"drops":0,"at_unix_ms":%d}' % 2**53
-"""Replaces a bucket that lacks a producer's tokens, and tells stewards to read the ledger."""
+SEE_TOKEN_LOG = b'{"drops":0,"at_unix_ms":%d}' % 2**53
+"""Replaces a bucket that lacks a producer's tokens, and tells stewards to read the token log."""
 _NOT_POSSIBLE = (ErrorCode.PERMISSION_DENIED, ErrorCode.MEMBERS_TOO_OLD, ErrorCode.MALFORMED)
 _Number = Annotated[int, msgspec.Meta(ge=0, le=NUMBER_MAX)]
 
@@ -225,8 +225,10 @@ class KnownLimits:
         operations = [Put(queue_keys.ready + rank_digit, encoded_job, sequence=True)]
         operations += [replacements.get(op.key, op) for op in other_ops]
         for limit in rate_limits:
-            ledger_put = Put(places.spent(limit), b"%d" % costs.get(limit, 1), same_sequence=True)
-            operations += (ledger_put, Put(places.bucket(limit), SEE_LEDGER))
+            token_log_put = Put(
+                places.spent(limit), b"%d" % costs.get(limit, 1), same_sequence=True
+            )
+            operations += (token_log_put, Put(places.bucket(limit), SEE_TOKEN_LOG))
         return PendingTxn(tuple(compare), tuple(operations))
 
     def _require_no_older_jobs(self, new_job: NewJob) -> Iterator[Compare]:

@@ -14,8 +14,8 @@ from coord.testing.local import in_loop
 from coord.workers import Job, Limit, PoolSettings, State
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
-from coord.workers.limits.ledger import units_in
 from coord.workers.limits.store import LimitStore
+from coord.workers.limits.token_log import units_in
 from coord.workers.testing.running_worker import ended, result, shows, working
 from coord.workers.worker.children import demand
 from coord.workers.worker.children.child_group import ChildGroup

@@ -1,13 +1,13 @@
-"""The ledger of a rate, by which producers take tokens without a clock. No I/O.
+"""The token log of a rate, by which producers take tokens without a clock. No I/O.
 
 Its first key is the steward's balance: a bucket, and after a blank the number of tokens that it
 lacks of the burst. A producer appends a key with the tokens that it takes, on the condition that
-the sum of the ledger stays within the burst (`direct_admission`). A bucket only gains with
+the sum of the token log stays within the burst (`direct_admission`). A bucket only gains with
 time, so that sum is never less than what the bucket lacks.
 
-The steward takes these tokens from its bucket when it hears of them. Later it settles the ledger:
-it replaces the keys that it has heard of with a new balance. Until then the key of the bucket says
-SEE_LEDGER; any other bucket includes the keys of its ledger.
+The steward takes these tokens from its bucket when it hears of them. Later it settles the token
+log: it replaces the keys that it has heard of with a new balance. Until then the key of the bucket
+says SEE_TOKEN_LOG; any other bucket includes the keys of its token log.
 
 A worker that postpones an unstarted job appends a refund, which adds nothing to the sum. Only a
 steward that sees it arrive applies it, so a refund can be lost but never doubled.
@@ -32,13 +32,13 @@ def refund_op(places: Places, limit: str, units: int) -> TxnOp:
 
 
 def refund_in(value: bytes) -> int:
-    """Return how many tokens a ledger key gives back; 0 unless it is a refund."""
+    """Return how many tokens a token log key gives back; 0 unless it is a refund."""
     refund = _REFUND.fullmatch(value)
     return int(refund[1]) if refund else 0
 
 
 def units_in(value: bytes) -> int:
-    """Parse the number of tokens from the value of a ledger key; 1 if it has none."""
+    """Parse the number of tokens from the value of a token log key; 1 if it has none."""
     number = value.rpartition(b" ")[2]
     return int(number) if number.isdigit() else 1
 
@@ -49,14 +49,14 @@ def bucket_in(balance: bytes) -> Bucket | None:
 
 
 def units_after(entries: Iterable[KeyValue], revision: int) -> int:
-    """Sum the tokens in the ledger entries that were written after a revision."""
+    """Sum the tokens in the token log entries that were written after a revision."""
     return sum(units_in(kv.value) for kv in entries if kv.mod_revision > revision)
 
 
 def settlement_ops(
     places: Places, limit: str, revision: int, left: Bucket | None, lacking: int = 0
 ) -> tuple[TxnOp, ...]:
-    """Build the operations that store a bucket, and delete the ledger entries it includes.
+    """Build the operations that store a bucket, and delete the token log entries it includes.
 
     Args:
         places: the keys of the space.
@@ -65,19 +65,19 @@ def settlement_ops(
         left: the bucket; None to delete a full one.
         lacking: how many tokens it lacks of the burst.
     """
-    ledger = places.spent(limit)
+    token_log = places.spent(limit)
     key = places.bucket(limit)
-    first = ops.key_after(ledger)
-    end = ops.prefix_end(ledger)
+    first = ops.key_after(token_log)
+    end = ops.prefix_end(token_log)
     # A producer may have taken tokens after `revision`. Its entry must then stay, and so must
-    # SEE_LEDGER in the bucket's key.
+    # SEE_TOKEN_LOG in the bucket's key.
     no_newer_entries = Compare(first, CompareTarget.MOD, CompareResult.LESS, revision + 1, end)
-    delete_included = ops.delete(first, range_end=ledger + b"%016x" % (revision + 1))
-    balance_op: TxnOp = ops.delete(ledger)
+    delete_included = ops.delete(first, range_end=token_log + b"%016x" % (revision + 1))
+    balance_op: TxnOp = ops.delete(token_log)
     bucket_op: TxnOp = ops.delete(key)
     if left is not None:
         value = encode_bucket(left)
-        balance_op = ops.put(ledger, b"%b %d" % (value, lacking))
+        balance_op = ops.put(token_log, b"%b %d" % (value, lacking))
         bucket_op = ops.put(key, value)
     return balance_op, ops.txn(
         [no_newer_entries], [ops.delete(first, range_end=end), bucket_op], [delete_included]
