@@ -33,7 +33,7 @@ NOT_STORED = (
     # Parts of records, which are only read.
     "doctor.celery_backlogs", "pipelines.repair._PauseSettings",
     "jobs.fields.type_notes._Root",
-    "pipelines.run._Outline", "pipelines.turns", "steward.failing_jobs",
+    "pipelines.run._Outline", "pipelines.overlap_lock", "steward.failing_jobs",
     "gates.condition_reads", "schedules.queries.due_times", "pipelines.gating.outdated",
     "pipelines.retries", "gates.run_reads", "pipelines.dependents",
     "schedules.edits.long_waits", "pipelines.gating.incomplete_upstream",

@@ -52,7 +52,7 @@ from coord.workers.schedules.schedule import (
     ScheduleState,
     decode,
 )
-from coord.workers.schedules.scheduler.approval_turns import is_idle
+from coord.workers.schedules.scheduler.approval_waits import is_idle
 from coord.workers.schedules.scheduler.runs import has_reached, read_runs
 from coord.workers.schedules.scheduler.stored_form import decode_backfill
 from coord.workers.schedules.store import Listed, ScheduleStore

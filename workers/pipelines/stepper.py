@@ -29,6 +29,7 @@ from coord.workers.pipelines.gating.source_check import check_sources, update_re
 from coord.workers.pipelines.gating.stage_observation import StageObservation
 from coord.workers.pipelines.job_notes import JobNotes
 from coord.workers.pipelines.keys import PipelinePlaces, start_revision
+from coord.workers.pipelines.overlap_lock import plan_lock_change
 from coord.workers.pipelines.plan import (
     Clear,
     EndJobs,
@@ -64,7 +65,6 @@ from coord.workers.pipelines.stage_jobs import JOBS_AT_ONCE, JobsGone, RetryChil
 from coord.workers.pipelines.stage_reset import clear_stage
 from coord.workers.pipelines.starting_stages import StageStarts, check_starts
 from coord.workers.pipelines.stops import failed_stages, failure_cause
-from coord.workers.pipelines.turns import plan_turn
 from coord.workers.pipelines.unchanged_runs import is_baseline_valid
 from coord.workers.steward.chore import Tenure
 
@@ -91,7 +91,7 @@ class _Snapshot:
         source_records: operations that record the input of the stages that stop waiting.
         lacking: those of these stages that lack some input.
         starts: what the other runs of its scheduled time mean for the stages that open.
-        turn_ops: operations that take or give up its schedule's turn.
+        lock_ops: operations that take or give up its overlap lock.
     """
 
     id: str
@@ -102,7 +102,7 @@ class _Snapshot:
     source_records: tuple[TxnOp, ...] = field(default=(), kw_only=True)
     lacking: tuple[Stage, ...] = field(default=(), kw_only=True)
     starts: StageStarts = field(factory=StageStarts, kw_only=True)
-    turn_ops: tuple[TxnOp, ...] = field(default=(), kw_only=True)
+    lock_ops: tuple[TxnOp, ...] = field(default=(), kw_only=True)
 
 
 class Stepper:
@@ -195,15 +195,17 @@ class Stepper:
             # Plan again without the stages that must not start by themselves.
             facts = evolve(facts, held=starts.held)
             new_run = advance(spec, run, facts)
-        turn = await plan_turn(self._job_space, snapshot.id, spec, run, new_run, observations)
-        if turn.must_wait:
+        lock_change = await plan_lock_change(
+            self._job_space, snapshot.id, spec, run, new_run, observations
+        )
+        if lock_change.must_wait:
             starts = evolve(starts, held=frozenset(run.stages))
             facts = evolve(facts, held=starts.held)
             new_run = advance(spec, run, facts)
-        run = turn.apply(run)
-        new_run = turn.apply(new_run)
-        starts = evolve(starts, guards=(*starts.guards, *turn.guards))
-        snapshot = evolve(snapshot, starts=starts, turn_ops=turn.ops)
+        run = lock_change.apply(run)
+        new_run = lock_change.apply(new_run)
+        starts = evolve(starts, guards=(*starts.guards, *lock_change.guards))
+        snapshot = evolve(snapshot, starts=starts, lock_ops=lock_change.ops)
         done_waiting = _find_stages_done_waiting(snapshot, new_run)
         if len(done_waiting) > GATES_A_STEP:
             # Plan again with only the first gates. The next step handles the others.
@@ -230,15 +232,15 @@ class Stepper:
             self._schedule_check(snapshot.id, gate_observation.wake_unix_ms)
         await self._carry_out(snapshot, spec, new_run, facts)
         if starts.is_replaced:
-            await self._give_up_turn(snapshot, new_run)
+            await self._give_up_lock(snapshot, new_run)
         elif starts.held:  # the progress of another run does not wake this one
             self._schedule_check(snapshot.id, now_unix_ms + ASK_AGAIN_MS)
 
-    async def _give_up_turn(self, snapshot: _Snapshot, run: Run) -> None:
+    async def _give_up_lock(self, snapshot: _Snapshot, run: Run) -> None:
         """Let a schedule start other runs once a replaced run has stopped between two stages."""
         if run == snapshot.run and not stages_in(run, StageState.OPEN, StageState.RUNNING):
-            turn = self._places.space.schedule_unique(run.schedule) + snapshot.id.encode()
-            await self._job_space.client.txn(self._build_guards(snapshot), [ops.delete(turn)])
+            lock_key = self._places.space.schedule_unique(run.schedule) + snapshot.id.encode()
+            await self._job_space.client.txn(self._build_guards(snapshot), [ops.delete(lock_key)])
 
     async def _carry_out(
         self, snapshot: _Snapshot, spec: Pipeline, new_run: Run, facts: Facts
@@ -488,7 +490,7 @@ class Stepper:
             snapshot, new_run, extra_guards, extra_ops
         )
         new_run, events = await self._announce_failures(snapshot.id, new_run)
-        turn_ops = () if new_run.state in RUN_ENDED else snapshot.turn_ops
+        lock_ops = () if new_run.state in RUN_ENDED else snapshot.lock_ops
         run_ops = noting(self._places, snapshot.id, new_run)  # stores or finalises the run
         run_ops += await self._build_repaired_failure_ops(snapshot.id, new_run)
         reply = await self._job_space.client.txn(
@@ -499,7 +501,7 @@ class Stepper:
                 *extra_guards,
                 *snapshot.starts.guards,
             ],
-            [*run_ops, *turn_ops, *events, *notices, *marker_deletions, *extra_ops],
+            [*run_ops, *lock_ops, *events, *notices, *marker_deletions, *extra_ops],
             failure_reads,
         )
         if reply.succeeded:

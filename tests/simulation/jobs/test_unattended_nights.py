@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.workers.schedules.scheduler import approval_turns
+from coord.workers.schedules.scheduler import approval_waits
 from coord.workers.schedules.scheduler.recomputation import loop, reruns
 from simulation.jobs.combinations.unattended_nights import run_unattended
 
@@ -20,7 +20,7 @@ def test_every_result_becomes_right_without_an_operator(seed):
     [
         (loop, "may_depend_on"),
         (reruns, "_opens_after_failure"),
-        (approval_turns, "_can_release_turn"),
+        (approval_waits, "_can_release_lock"),
     ],
 )
 def test_a_planted_bug_is_found(monkeypatch, owner, name):

@@ -56,7 +56,7 @@ from coord.workers.schedules.schedule import (
     Rule,
     Schedule,
 )
-from coord.workers.schedules.scheduler.approval_turns import overtaking_warnings
+from coord.workers.schedules.scheduler.approval_waits import overtaking_warnings
 from coord.workers.schedules.scheduler.intervals import (
     IntervalRecord,
     read_intervals,

@@ -15,7 +15,7 @@ A backfill is one key, which the steward advances in the transaction that starts
 Outdated runs join the schedule's current backfill, except with `--stage`. The backfill keeps its
 `--max-running`, and stays paused if it is paused.
 
-In a backfill of outdated runs, a run that waits only for an approval gives up its turn. Its
+In a backfill of outdated runs, a run that waits only for an approval gives up its overlap lock. Its
 approved stages may therefore run concurrently with other runs.
 """
 

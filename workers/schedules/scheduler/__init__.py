@@ -12,7 +12,7 @@ rerun_decision                   decides whether a scheduled time may run again 
 repairs, outdated                prepares such a run; marks the runs that are outdated
 replaced_runs                    removes the dead job and the child jobs of the earlier run
 recomputation/                   reruns outdated runs automatically
-approval_turns                   lets other runs start while one waits for an approval
+approval_waits                   lets other runs start while one waits for an approval
 beat_queues                      postpones the schedules of a Celery beat that has stopped
 periods                          the period that a new run covers
 ledger_rows                      records why a step or an edit has dropped scheduled times

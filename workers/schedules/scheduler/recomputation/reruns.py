@@ -1,6 +1,6 @@
 """Checks whether a run needs to be recomputed, and starts the recomputation.
 
-A recomputation does not take the schedule's turn, so regular runs and backfills never wait for it.
+A recomputation does not take the overlap lock, so regular runs and backfills never wait for it.
 
 These runs are left to a person too: one that is outdated because of a count without partitions, or
 because one stage was run alone, and the runs of two schedules with `recompute` that wait for each
@@ -40,7 +40,7 @@ from coord.workers.pipelines.spec import Stage
 from coord.workers.pipelines.start import build_initial_run
 from coord.workers.pipelines.unchanged_runs import read_baseline
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.scheduler.approval_turns import is_idle
+from coord.workers.schedules.scheduler.approval_waits import is_idle
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
 from coord.workers.schedules.scheduler.repairs import Repairs
 from coord.workers.schedules.scheduler.rerun_decision import Facts, Rerun, RerunDecision, decide

@@ -1,8 +1,9 @@
-"""Lets a run that waits only for an approval give up its turn.
+"""Lets a run that waits only for an approval give up its overlap lock.
 
 Unless a schedule allows overlap, its unfinished run holds a key that keeps other runs from
-starting. A person may take days to approve a result, which must not delay corrections, or any run
-of a schedule with `recompute`. Nobody is asked to approve a replaced run, so it gives way too.
+starting: the *overlap lock*. A person may take days to approve a result, which must not delay
+corrections, or any run of a schedule with `recompute`. Nobody is asked to approve a replaced run,
+so it gives way too.
 
 While a replaced run waits, `coord doctor` shows a note, or a warning if the newer run was cancelled
 or rejected. Once the newer run has ended, its wait for an approval blocks no other run. Nor does
@@ -39,22 +40,22 @@ def is_idle(run: Run) -> bool:
     return run.state is RunState.RUNNING and not working_stages
 
 
-async def plan_turn_releases(
+async def plan_lock_releases(
     job_space: JobSpace, snapshot: ScheduleSnapshot, watches: ConditionWatches
 ) -> list[PendingTxn]:
-    """Free the turn of each run that waits only for approval, or that was replaced.
+    """Free the overlap lock of each run that waits only for approval, or that was replaced.
 
     Also watch the unfinished runs, so that the schedule is checked again when they progress.
     """
     name = snapshot.schedule.name
-    releases_approvals = _can_release_turn(snapshot)
+    releases_approvals = _can_release_lock(snapshot)
     if not (snapshot.active_run and (releases_approvals or _can_strand_runs(snapshot.schedule))):
         watches.follow(name, ())
         return []
     places = PipelinePlaces(job_space.places)
     prefix = job_space.places.schedule_unique(name)
-    turns, _ = await read_all(job_space.client, prefix, prefix=True)
-    pipelines = {key: key.removeprefix(prefix).decode() for key in turns}
+    locks, _ = await read_all(job_space.client, prefix, prefix=True)
+    pipelines = {key: key.removeprefix(prefix).decode() for key in locks}
     watches.follow(name, [Trigger((places.run(pipeline),)) for pipeline in pipelines.values()])
     releases = []
     for key, pipeline in pipelines.items():
@@ -72,7 +73,8 @@ async def plan_turn_releases(
             state = (await read_replacement(job_space, pipeline, run)).state
             is_released = state == "done" or (bool(state) and any(approvals))
         if is_released:
-            # If the approval arrives after the read and a stage opens, the run must keep its turn.
+            # If the approval arrives after the read and a stage opens, the run must keep its
+            # overlap lock.
             unchanged = ops.modified(progress.key, "==", progress.mod_revision)
             releases.append(PendingTxn((unchanged,), (ops.delete(key),)))
     return releases
@@ -99,7 +101,7 @@ def _can_strand_runs(schedule: Schedule) -> bool:
     return has_signals and schedule.overlap is not Overlap.CANCEL_OLD
 
 
-def _can_release_turn(snapshot: ScheduleSnapshot) -> bool:
+def _can_release_lock(snapshot: ScheduleSnapshot) -> bool:
     """Tell whether a schedule lets other runs start while a run waits for approval."""
     schedule = snapshot.schedule
     if schedule.pipeline is None or not schedule.pipeline.approvals:

@@ -1,10 +1,13 @@
-"""Lets a run give up its schedule's turn while a dead job of its input closes its gate.
+"""Lets a run give up its overlap lock while a dead job of its input closes its gate.
+
+Unless a schedule allows overlap, its unfinished run holds a key that keeps other runs from
+starting: the *overlap lock*. A run without it is stored with `Run._lacks_turn`.
 
 Only a person can open such a gate, and later runs do not need this one. But runs may share a
-staging area, so this applies only to a run that has started no stage, and it needs the turn again
-before it starts one. A run that only waits for input keeps its turn.
+staging area, so this applies only to a run that has started no stage, and it needs the lock again
+before it starts one. A run that only waits for input keeps the lock.
 
-A returning run may share the turn with runs that have not started, because those might always be
+A returning run may share the lock with runs that have not started, because those might always be
 waiting for input. Its key is then marked, and they do not start until it has ended.
 """
 
@@ -32,51 +35,51 @@ RETURNED = b"returned"
 
 
 @frozen
-class TurnChange:
-    """What a step of a pipeline does with its schedule's turn.
+class LockChange:
+    """What a step of a pipeline does with its overlap lock.
 
     Attributes:
-        must_wait: whether the step must not open a stage, because another run has the turn.
-        lacks_turn: the new value of `Run._lacks_turn`; None to keep it.
+        must_wait: whether the step must not open a stage, because another run has the overlap lock.
+        lacks_lock: the new value of `Run._lacks_turn`; None to keep it.
         guards, ops: for the step's transaction.
     """
 
     must_wait: bool = False
-    lacks_turn: bool | None = None
+    lacks_lock: bool | None = None
     guards: tuple[Compare, ...] = ()
     ops: tuple[TxnOp, ...] = ()
 
     def apply(self, run: Run) -> Run:
         """Return the run with this change."""
-        return run if self.lacks_turn is None else replace(run, _lacks_turn=self.lacks_turn)
+        return run if self.lacks_lock is None else replace(run, _lacks_turn=self.lacks_lock)
 
 
 class _Schedule(msgspec.Struct, frozen=True):
     overlap: str = ""
 
 
-async def plan_turn(
+async def plan_lock_change(
     job_space: JobSpace,
     pipeline: str,
     spec: Pipeline,
     before: Run,
     after: Run,
     observed: dict[str, StageObservation],
-) -> TurnChange:
-    """Decide whether the step from `before` to `after` gives up the turn, takes it, or waits."""
+) -> LockChange:
+    """Decide whether the step from `before` to `after` gives up the lock, takes it, or waits."""
     if not after.schedule or after.may_overlap or after.state is not RunState.RUNNING:
-        return TurnChange()
+        return LockChange()
     has_partition_gate = any(partition_leaves(stage.gate) for stage in spec.stages)
     if not (has_partition_gate or before._lacks_turn):
-        return TurnChange()
+        return LockChange()
     if _has_started(after):
         is_starting = before._lacks_turn or not _has_started(before)
-        return await _plan_start(job_space, pipeline, before) if is_starting else TurnChange()
+        return await _plan_start(job_space, pipeline, before) if is_starting else LockChange()
     stages = find_stages_at_gates(spec, after)
     is_closed = [_is_closed_by_dead_job(stage, observed.get(stage.name)) for stage in stages]
     if is_closed and all(is_closed):
         return await _plan_giving_up(job_space, pipeline, after)
-    return TurnChange()
+    return LockChange()
 
 
 def _has_started(run: Run) -> bool:
@@ -101,35 +104,35 @@ def _is_closed_by_dead_job(stage: Stage, observation: StageObservation | None) -
     return not holds_if(stage.gate, may_become_true)
 
 
-async def _plan_giving_up(job_space: JobSpace, pipeline: str, run: Run) -> TurnChange:
+async def _plan_giving_up(job_space: JobSpace, pipeline: str, run: Run) -> LockChange:
     client = job_space.client
-    turn_key = job_space.places.schedule_unique(run.schedule) + pipeline.encode()
-    if not (await client.get(turn_key)).kvs:
-        return TurnChange()
-    if run._lacks_turn:  # a repair has given it the turn again; the next step gives that up
-        return TurnChange(lacks_turn=False)
+    lock_key = job_space.places.schedule_unique(run.schedule) + pipeline.encode()
+    if not (await client.get(lock_key)).kvs:
+        return LockChange()
+    if run._lacks_turn:  # a repair has given it the overlap lock again; the next step gives that up
+        return LockChange(lacks_lock=False)
     schedule = await read_schedule_as(client, job_space.places, run.schedule, _Schedule)
     if schedule is None or schedule.overlap == "cancel_old":  # the next run cancels the holder
-        return TurnChange()
-    return TurnChange(lacks_turn=True, ops=(ops.delete(turn_key),))
+        return LockChange()
+    return LockChange(lacks_lock=True, ops=(ops.delete(lock_key),))
 
 
-async def _plan_start(job_space: JobSpace, pipeline: str, run: Run) -> TurnChange:
+async def _plan_start(job_space: JobSpace, pipeline: str, run: Run) -> LockChange:
     """Decide whether a run may open its first stage."""
     prefix = job_space.places.schedule_unique(run.schedule)
     own_key = prefix + pipeline.encode()
-    turns, revision = await read_all(job_space.client, prefix, prefix=True)
-    others = [kv for key, kv in turns.items() if key != own_key]
+    locks, revision = await read_all(job_space.client, prefix, prefix=True)
+    others = [kv for key, kv in locks.items() if key != own_key]
     if any(kv.value == RETURNED for kv in others):
-        return TurnChange(must_wait=True)
+        return LockChange(must_wait=True)
     if not run._lacks_turn:
-        return TurnChange(guards=(unchanged_since(prefix, revision),))
+        return LockChange(guards=(unchanged_since(prefix, revision),))
     places = PipelinePlaces(job_space.places)
     keys = [places.run(kv.key.removeprefix(prefix).decode(errors="replace")) for kv in others]
     guards = [unchanged_since(prefix, revision)]
     for kv in await read_keys(job_space.client, keys):
         other = decode_run(kv.value) if kv else None
         if kv is None or other is None or _has_started(other):
-            return TurnChange(must_wait=True)
+            return LockChange(must_wait=True)
         guards.append(ops.modified(kv.key, "==", kv.mod_revision))
-    return TurnChange(lacks_turn=False, guards=tuple(guards), ops=(ops.put(own_key, RETURNED),))
+    return LockChange(lacks_lock=False, guards=tuple(guards), ops=(ops.put(own_key, RETURNED),))
