@@ -10,7 +10,11 @@ Deciding which job may start:
   backlog, lanes  which parked job is next (no I/O)
   tickets         the IDs of parked jobs, sorted by priority and arrival
   queue_access    which queues let jobs start
-  usage, bucket   slots in use, and tokens left (no I/O)
+  usage           how much room each limit has, from the next three modules (no I/O)
+  rule_table      the rules and pauses
+  admitted_jobs   the slots in use
+  rate_buckets    the tokens left
+  bucket          the arithmetic of one bucket of tokens (no I/O)
   fair_windows    how many jobs a fair limit admits, from the slots of the workers (no I/O)
   terms           the conditions under which a job is admitted (no I/O)
   token_log       tokens that producers have taken without the steward (no I/O)

@@ -200,11 +200,11 @@ class _Admission:
         usage = self._mirror.usage
         now_unix_ms = self._timer.now_unix_ms()
         for name, has_spent in self._mirror.metered.items():
-            is_crowded = usage.is_crowded(name, now_unix_ms)
+            is_crowded = usage.buckets.is_crowded(name, now_unix_ms)
             # A crowded token log would soon deny producers tokens that exist, so settle it now.
             if has_spent and is_crowded:
                 self._limits.call([name])
-            elif usage.has_rate(name) or usage.list_limits_with_token_logs(name):
+            elif usage.rules.has_rate(name) or usage.buckets.list_limits_with_token_logs(name):
                 self._schedule_rounds({name: now_unix_ms})
         self._mirror.metered.clear()
 
@@ -268,7 +268,7 @@ class _Admission:
         names = list(itertools.islice(blocked_limits, LINES_MAX))
         for name in names:
             del blocked_limits[name]
-        idle_limits = [name for name in names if not any(usage.admitted([name]))]
+        idle_limits = [name for name in names if not any(usage.jobs.admitted([name]))]
         blocked_limits.update(dict.fromkeys(await remove_orphans(self._tenure, idle_limits)))
         await wake_superseded(self._tenure, list(filter(backlog.has_correction, idle_limits)))
 
@@ -476,7 +476,7 @@ class _Round:
         unchanged = self._require_rules_unchanged((limit,))
         if access.is_open:  # or the job would drop out of a new batch
             unchanged += (is_open(self._tenure.places.queue(name)),)
-        queue = _Queue(name, access, limit if self._usage.has_rule(limit) else "", unchanged)
+        queue = _Queue(name, access, limit if self._usage.rules.has_rule(limit) else "", unchanged)
         self._queues[ticket[ITEM_CHARS:]] = queue
         return queue
 
@@ -541,7 +541,9 @@ class _Round:
         now_unix_ms = self._now_unix_ms = self._timer.now_unix_ms()
         self._schedule_refills()
         # A token that came back is stored immediately; readers would take the limit for full.
-        unsaved = [name for name in self._looked_at if self._usage.is_unsaved(name, now_unix_ms)]
+        unsaved = [
+            name for name in self._looked_at if self._usage.buckets.is_unsaved(name, now_unix_ms)
+        ]
         return self._refills | dict.fromkeys(unsaved, now_unix_ms)
 
     def _schedule_refills(self) -> None:
@@ -553,7 +555,7 @@ class _Round:
     def _get_room(self, name: str) -> int | None:
         """Return the room that a limit had before this round."""
         if name not in self._rooms:
-            if self._usage.has_rate(name):
+            if self._usage.rules.has_rate(name):
                 self._looked_at[name] = None
             self._rooms[name] = self._usage.room(name, self._now_unix_ms)
         return self._rooms[name]
@@ -608,7 +610,7 @@ class _Round:
         costs = self._costs.get(ticket, {})
         for name in dict.fromkeys(job.limits):
             cost = costs.get(name, 1)
-            self._usage.promise(name, ticket, cost)
+            self._usage.jobs.promise(name, ticket, cost)
             used[name] = used.get(name, 0) + cost
         return True
 
@@ -628,11 +630,13 @@ class _Round:
     def _lacks_cost(self, job: Job) -> bool:
         """Tell whether a limit needs a cost that is in neither the job's arguments nor headers."""
         limits = self._mirror.terms(job.limits).with_costs
-        return any(self._usage.cost(name, job) is None for name in limits)
+        return any(self._usage.rules.cost(name, job) is None for name in limits)
 
     def _get_cost(self, limit: str, ticket: Ticket, job: Job) -> int:
         """Return a job's cost under a limit; 1, with a warning, if it has no valid cost."""
-        cost = self._usage.cost(limit, job) or self._usage.cost(limit, self._defaults.add_to(job))
+        cost = self._usage.rules.cost(limit, job) or self._usage.rules.cost(
+            limit, self._defaults.add_to(job)
+        )
         if cost is None:
             message = "a job has no valid cost for its limit; using a cost of 1"
             log.warning(message, job=str(job_of(ticket)), name=job.name, limit=limit)
@@ -644,7 +648,7 @@ class _Round:
         for name in limits:
             self._usage.withdraw(name, ticket)
             cost = self._costs.get(ticket, {}).get(name, 1)
-            self._usage.refund(name, ticket if ticket in self._metered else None, cost)
+            self._usage.buckets.refund(name, ticket if ticket in self._metered else None, cost)
             self._lanes.wake(name)
 
     def _require_rules_unchanged(self, limits: tuple[str, ...]) -> tuple[Compare, ...]:
@@ -664,7 +668,7 @@ class _Round:
                 metered.setdefault(name, []).append(ticket)
         unused_limits = [name for name in refilled if name not in self._used]
         full_limits = dict.fromkeys(
-            name for name in unused_limits if usage.drop_bucket(name, now_unix_ms)
+            name for name in unused_limits if usage.buckets.drop_bucket(name, now_unix_ms)
         )
         unsaved_limits = [
             name for name in unused_limits if name not in full_limits and self._is_unsaved(name)
@@ -690,9 +694,9 @@ class _Round:
         """Tell whether to store a bucket; its token log does not matter while jobs wait for it."""
         usage = self._usage
         now_unix_ms = self._now_unix_ms
-        if usage.is_unsaved(name, now_unix_ms):
+        if usage.buckets.is_unsaved(name, now_unix_ms):
             return True
-        return not (self._lanes.needs(name) or usage.is_settled(name, now_unix_ms))
+        return not (self._lanes.needs(name) or usage.buckets.is_settled(name, now_unix_ms))
 
 
 def _spend_and_build_bucket_ops(
@@ -703,10 +707,10 @@ def _spend_and_build_bucket_ops(
     count: int = 0,
     metered: Sequence[Ticket] = (),
 ) -> tuple[TxnOp, ...]:
-    """Spend tokens like `Usage.spend`; return the operations that store the bucket, if any."""
-    if (bucket := mirror.usage.spend(name, count, now_unix_ms, metered)) is None:
+    """Spend tokens like `RateBuckets`; return the operations that store the bucket, if any."""
+    if (bucket := mirror.usage.buckets.spend(name, count, now_unix_ms, metered)) is None:
         return ()
-    missing_tokens = mirror.usage.lacking(name, now_unix_ms)
+    missing_tokens = mirror.usage.buckets.lacking(name, now_unix_ms)
     return settlement_ops(tenure.places, name, mirror.revision, bucket, missing_tokens)
 
 

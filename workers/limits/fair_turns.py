@@ -63,7 +63,7 @@ class FairTurns:
         for limit in [limit for limit, drain in self._drains.items() if drain.done()]:
             self._drains.pop(limit).result()
             self._ready_jobs[limit] = _ReadyJobs()
-        if self._ready_jobs.keys() != self._usage.fair_limits:
+        if self._ready_jobs.keys() != self._usage.rules.fair_limits:
             self._update_fair_limits()
         if self._ready_jobs:
             self._note_served(served)
@@ -89,7 +89,7 @@ class FairTurns:
     def _update_fair_limits(self) -> None:
         self._ready_jobs = {
             limit: self._ready_jobs.get(limit) or _ReadyJobs(has_unknown_lanes=True)
-            for limit in sorted(self._usage.fair_limits)
+            for limit in sorted(self._usage.rules.fair_limits)
         }
         self._limits_changed.set()
 
@@ -115,7 +115,7 @@ class FairTurns:
             while True:
                 for key in changed_keys:
                     windows.set_worker(key, registry.keys.get(key))
-                if resized_limits := self._usage.set_windows(windows.sizes()):
+                if resized_limits := self._usage.rules.set_windows(windows.sizes()):
                     on_resized(resized_limits)
                 changed_keys = [event.kv.key for event in await registry.change()]
 

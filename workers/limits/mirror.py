@@ -20,10 +20,11 @@ from coord.workers.jobs.lifecycle.transitions import read_admission
 from coord.workers.limits.backlog import Backlog
 from coord.workers.limits.bucket import decode_bucket
 from coord.workers.limits.rule import is_pattern
+from coord.workers.limits.rule_table import REMEMBERED_MAX
 from coord.workers.limits.terms import terms_of
 from coord.workers.limits.tickets import ENTRY, Ticket, is_ticket, queue_in, ticket_of
 from coord.workers.limits.token_log import BALANCE, bucket_in, refund_in
-from coord.workers.limits.usage import REMEMBERED_MAX, Usage
+from coord.workers.limits.usage import Usage
 
 
 class LimitMirror:
@@ -118,7 +119,7 @@ class LimitMirror:
                 limits_to_wake |= dict.fromkeys(self._apply_rule_event(name, part, job, event))
             elif part == b"spent":
                 is_uncharged = is_put and job != BALANCE
-                self.usage.set_spent(
+                self.usage.buckets.set_spent(
                     name, job, event.kv if is_put else None, is_uncharged=is_uncharged
                 )
                 self.metered |= {name: True} if is_uncharged else {}
@@ -137,10 +138,12 @@ class LimitMirror:
         """Apply the change of a rule or a pause; return the limits that may have gained room."""
         is_put = event.kind is EventKind.PUT
         if part == b"pause":
-            self.usage.set_pause(name, pause, is_set=is_put)
+            self.usage.rules.set_pause(name, pause, is_set=is_put)
             return [name]
         self._set_rule(name, event.kv if is_put else None)
-        self.metered.update(dict.fromkeys(self.usage.list_limits_with_token_logs(name), False))
+        self.metered.update(
+            dict.fromkeys(self.usage.buckets.list_limits_with_token_logs(name), False)
+        )
         return self.lanes.limits(name[:-1]) if is_pattern(name) else [name]
 
     def _take(self, kvs: Sequence[KeyValue]) -> list[str]:
@@ -160,7 +163,7 @@ class LimitMirror:
                 self._set_rule(name, kv)
                 limit_names.append(name)
             elif part == b"pause":
-                self.usage.set_pause(name, job, is_set=True)
+                self.usage.rules.set_pause(name, job, is_set=True)
                 limit_names.append(name)
             elif part in (b"bucket", b"spent"):
                 self._load_token_key(name, part, job, kv)
@@ -176,15 +179,15 @@ class LimitMirror:
             bucket = decode_bucket(kv.value)
             self.without_token_log[name] = kv.mod_revision
         elif entry == BALANCE:
-            self.usage.set_spent(name, entry, kv, is_uncharged=False)
+            self.usage.buckets.set_spent(name, entry, kv, is_uncharged=False)
             bucket = bucket_in(kv.value) if name in self._in_token_log else None
             if self.without_token_log.get(name) == kv.mod_revision:
                 del self.without_token_log[name]
         elif kv.mod_revision <= self._first_revision:  # newer ones come by the watch
             is_uncharged = name in self._in_token_log and not refund_in(kv.value)
-            self.usage.set_spent(name, entry, kv, is_uncharged=is_uncharged)
+            self.usage.buckets.set_spent(name, entry, kv, is_uncharged=is_uncharged)
         if bucket:
-            self.usage.set_bucket(name, bucket, kv.mod_revision)
+            self.usage.buckets.set_bucket(name, bucket, kv.mod_revision)
 
     def _set_rule(self, name: str, kv: KeyValue | None) -> None:
         """Apply a changed or deleted rule, and clear the cached terms."""
@@ -199,9 +202,9 @@ class LimitMirror:
             usage.release(name, ticket)
             if self.backlog.has_correction(name):  # the job may now be waiting for a retry
                 self.backlog.blocked[name] = None
-        elif usage.occupy(name, ticket, cost) and is_ticket(ticket):
+        elif usage.jobs.occupy(name, ticket, cost) and is_ticket(ticket):
             self.backlog.expect(queue_in(ticket))
-        if usage.set_pending(name, ticket, is_pending=is_pending):
+        if usage.jobs.set_pending(name, ticket, is_pending=is_pending):
             self.metered.setdefault(name, False)
 
     def _split_key(self, key: bytes) -> tuple[str, bytes, bytes]:

@@ -103,7 +103,7 @@ class Permits:
             if lane in self._issued or self._lanes.streak(lane) < STREAK_MIN:
                 continue
             _, limits = lane
-            limits_with_rules = [name for name in limits if self._usage.has_rule(name)]
+            limits_with_rules = [name for name in limits if self._usage.rules.has_rule(name)]
             is_bound = any(self._usage.is_just_full(name, SLOTS_MAX) for name in limits_with_rules)
             if (
                 is_bound

@@ -136,7 +136,7 @@ class QueueAccess:
 
     def _forget_unused(self) -> None:
         """Stop watching the queues that have neither parked nor admitted jobs."""
-        used_queues = self._backlog.queues().union(self._usage.queues())
+        used_queues = self._backlog.queues().union(self._usage.jobs.queues())
         self._used_queue_count = len(used_queues)
         for queue in [queue for queue in self._access_watches if queue not in used_queues]:
             self._access_watches.pop(queue).cancel()

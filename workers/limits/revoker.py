@@ -85,7 +85,7 @@ class Revoker:
         """Mark the admitted jobs of queues that have closed, for `check_suspects`."""
         if closed_queues := set(queues):
             for name in self._usage.list_enforced_limits():
-                tickets = self._usage.admitted([name])
+                tickets = self._usage.jobs.admitted([name])
                 if affected_tickets := [
                     ticket for ticket in tickets if queue_in(ticket) in closed_queues
                 ]:
@@ -95,7 +95,7 @@ class Revoker:
     def suspect_rules(self, names: Iterable[str]) -> None:
         """Mark the jobs admitted under rules that have changed, for `check_suspects`."""
         limits = (*self._usage.list_enforced_limits(name) for name in names)
-        self._suspects.update(dict.fromkeys(self._usage.admitted(limits)))
+        self._suspects.update(dict.fromkeys(self._usage.jobs.admitted(limits)))
 
     async def check_suspects(self) -> list[str]:
         """Park a page of marked jobs if they must not start; return the limits that gain room."""
@@ -252,6 +252,8 @@ class Revoker:
             for name in ready_job.job.limits:
                 # A job that was lost with its worker may have started.
                 if ready_job.job.metered and not ready_job.kv.claims:
-                    self._usage.refund(name, ready_job.ticket, ready_job.job.costs.get(name, 1))
+                    self._usage.buckets.refund(
+                        name, ready_job.ticket, ready_job.job.costs.get(name, 1)
+                    )
                 freed_limits[name] = None
         return list(freed_limits)

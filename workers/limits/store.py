@@ -32,6 +32,7 @@ from coord.workers.limits.bucket import Bucket, decode_bucket, deduct_tokens
 from coord.workers.limits.default_costs import DefaultCosts
 from coord.workers.limits.fair_windows import FairWindows
 from coord.workers.limits.kind import LimitKind
+from coord.workers.limits.rate_buckets import bucket_of
 from coord.workers.limits.rule import (
     NUMBER_MAX,
     Limit,
@@ -43,7 +44,7 @@ from coord.workers.limits.rule import (
     with_window,
 )
 from coord.workers.limits.token_log import bucket_in, units_after
-from coord.workers.limits.usage import bucket_of, capacity, room_of
+from coord.workers.limits.usage import capacity, room_of
 from coord.workers.reconcile.reconciler import collect
 
 LIMITS_MAX = 160  # per read

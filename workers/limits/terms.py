@@ -30,9 +30,9 @@ class AdmissionRequirements:
 
 def terms_of(places: Places, usage: Usage, limits: tuple[str, ...]) -> AdmissionRequirements:
     """Build the requirements for admitting a job under these limits and their current rules."""
-    rules = (*usage.revisions(limit) for limit in limits)
+    rules = (*usage.rules.revisions(limit) for limit in limits)
     return AdmissionRequirements(
         dict.fromkeys(rule_unchanged(places, *rule) for rule in rules),
-        any(map(usage.has_rate, limits)),
-        tuple(filter(usage.has_cost, limits)),
+        any(map(usage.rules.has_rate, limits)),
+        tuple(filter(usage.rules.has_cost, limits)),
     )

@@ -24,8 +24,8 @@ from coord.workers.jobs.lifecycle.bulk_transitions import end_many
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, end_held
 from coord.workers.jobs.operations import purge
+from coord.workers.limits.admitted_jobs import AdmittedJobs
 from coord.workers.limits.chore import WorkQueue
-from coord.workers.limits.usage import Usage
 from coord.workers.steward.due import DueChore
 from coord.workers.worker.committing import committer, settlement
 from simulation.cluster.faults import ClientCut, Fault, Swarm
@@ -148,7 +148,7 @@ def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch
 @pytest.mark.campaign
 def test_a_steward_that_does_not_count_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     for counting in ("promise", "occupy"):
-        monkeypatch.setattr(Usage, counting, lambda *_: None)
+        monkeypatch.setattr(AdmittedJobs, counting, lambda *_: None)
     _notices("one too many under", "limited jobs", 8)
 
 

@@ -20,7 +20,7 @@ from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.lifecycle.transitions import report_start
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.limits import mirror, usage
+from coord.workers.limits import mirror, rate_buckets
 from coord.workers.limits.bucket import Bucket, decode_bucket, encode_bucket, filled, tokens
 from coord.workers.limits.chore import SETTLE_MS, AdmissionChore
 from coord.workers.limits.pauses import pause_limit
@@ -478,8 +478,8 @@ async def test_no_race_exceeds_a_rate_or_a_sum_of_costs(seed: int) -> None:
     [
         (direct_admission, "_at_most", lambda prefix, units: ()),
         (direct_admission, "_at_most", lambda prefix, units: [ops.count(prefix, "<", units + 1)]),
-        (usage, "units_after", lambda entries, revision: 0),
-        (usage, "missing_tokens", lambda rule, bucket: 0),
+        (rate_buckets, "units_after", lambda entries, revision: 0),
+        (rate_buckets, "missing_tokens", lambda rule, bucket: 0),
         (mirror, "bucket_in", lambda balance: None),
     ],
     ids=["no guard", "jobs for units", "no charge", "no balance", "balance is not read"],
