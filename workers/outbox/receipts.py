@@ -329,7 +329,6 @@ def _build_guarded_job(
         if is_ahead:
             receipts.append(_build_marker_key(store, row))
     # No caller can be told about a duplicate, and it must not fail the rest of the batch.
-    policy = WhenTaken.KEEP if new_job.when_taken is WhenTaken.REJECT else new_job.when_taken
-    return replace(
-        new_job, when_taken=policy, receipts=tuple(receipts), guards=tuple(guards), note_lease=lease
-    )
+    if new_job.when_taken is WhenTaken.REJECT:
+        new_job = replace(new_job, when_taken=WhenTaken.KEEP, is_rejected_silently=True)
+    return replace(new_job, receipts=tuple(receipts), guards=tuple(guards), note_lease=lease)

@@ -3,6 +3,7 @@
 from coord.auth.records import Permission
 from coord.client.ops import prefix_end
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.standbys import standbys_prefix
 from coord.workers.reconcile.kind import record_key
 from coord.workers.schedules.keys import SchedulePlaces
 
@@ -19,5 +20,6 @@ def is_newer_than_0_4(given: Permission, space: bytes) -> bool:
         keys.all_of_actions,
         keys.all_misses,
         layout.builds,
+        standbys_prefix(layout),
     )
     return given.range_end in (b"", prefix_end(given.key)) and given.key.startswith(newer_prefixes)

@@ -20,6 +20,7 @@ from coord.workers.jobs.fleet.functions import last_functions_key
 from coord.workers.jobs.keys import Places, unique_of
 from coord.workers.jobs.lifecycle.durable import UNDO
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
+from coord.workers.jobs.lifecycle.standbys import standbys_prefix
 from coord.workers.jobs.lifecycle.transitions import queue_limit
 from coord.workers.jobs.operations.signals import ISOLATED_START
 from coord.workers.pipelines.keys import PipelinePlaces
@@ -238,6 +239,8 @@ def _key_and_group_permissions(
         )
         for low, high in _ranges_without(index + scope, excluded_prefixes):
             yield permission("write", low, range_end=high, pattern=index + entry)
+    if isolated:  # otherwise the unique keys above include these
+        yield _grant_pattern(standbys_prefix(layout) + scope, b"*/" + id_pattern)
     # No pattern here, because these keys are deleted as ranges.
     yield permission("write", layout.outbox_ahead + scope, prefix=True)
     kind = ISOLATED_START.encode() if isolated else b""

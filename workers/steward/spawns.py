@@ -16,7 +16,7 @@ from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.timer import Timer
-from coord.workers.jobs.calls.new_job import NewJob, Origin
+from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
 from coord.workers.jobs.errors import BeingCancelled, DuplicateJob, KeyClash
 from coord.workers.jobs.job import JobId, JobOutcome, decode_job
 from coord.workers.jobs.job_space import JobSpace
@@ -129,6 +129,8 @@ async def _enqueue_next_spawn(
     Returns:
         Whether it is no longer pending; None if it waits for the holder of its key to stop.
     """
+    if len(spawns) > 1 and spawns[-1].new.when_taken is WhenTaken.KEEP:
+        spawns = spawns[:-1]  # the latest call gets its own turn, as it may become a standby
     effective_jobs = merge_duplicate_spawns([spawn.new for spawn in spawns])
     index, *later_indexes = effective_jobs
     origin = spawns[index].origin

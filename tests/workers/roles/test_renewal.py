@@ -49,7 +49,7 @@ def test_a_role_of_0_4_gets_the_recipe_that_made_it_and_loses_nothing(name: str)
     assert shlex.split(found.after.recipe.options) == words
     assert found.removed == []
     newer = (b"declared/", b"acknowledged/", b"schedule/action/", b"schedule/misses/")
-    newer += (b"group/@partition/", b"build/")
+    newer += (b"group/@partition/", b"build/", b"unique/@standby.")
     assert all(each.key.partition(b"/")[2].startswith(newer) for each in found.added)
     assert len(found.after.recipe.granted) == (name == "extended")
     assert renewal(found.after, SPACES).comparison is RoleComparison.CURRENT

@@ -13,7 +13,12 @@ import msgspec
 from coord.aliases import unit_of
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.fields.headers import check_headers
-from coord.workers.jobs.fields.names import ORDER_LIMITS, check_group, check_scoped_name
+from coord.workers.jobs.fields.names import (
+    ORDER_LIMITS,
+    STANDBY_KEYS,
+    check_group,
+    check_scoped_name,
+)
 from coord.workers.jobs.fields.partition_names import check_name_is_normalized
 from coord.workers.jobs.job import Backoff, Job
 lazy from coord.durations import exact_text
@@ -156,7 +161,7 @@ def check_job(job: Job, own_limit: str = "") -> None:  # noqa: C901 - one test f
             check_whole(f"job.{name}", getattr(job, name), least, most)
     check_backoff(job.backoff)
     if job.unique:
-        check_scoped_name("unique key", job.unique)
+        check_scoped_name("unique key", job.unique.removeprefix(STANDBY_KEYS))
     if job.group != "":
         check_group(job.group)
     if job.partition != "":

@@ -51,6 +51,7 @@ class NewJob(msgspec.Struct, frozen=True):
         quota_wait_ms: how long to wait for room in a full quota.
         receipts: prefixes like `note`. They are also written if the job is deduplicated.
         legacy_unique: the unique key and its filling of an earlier release, if that key differs.
+        is_rejected_silently: whether KEEP stands for REJECT, because no caller can get the error.
     """
 
     queue: str
@@ -65,6 +66,7 @@ class NewJob(msgspec.Struct, frozen=True):
     quota_wait_ms: int = 0
     receipts: tuple[bytes, ...] = ()
     legacy_unique: tuple[str, str] | None = None
+    is_rejected_silently: bool = False
 
 
 def check_debounce(policy: WhenTaken, wait_max_ms: int, *, has_window: bool) -> None:

@@ -20,6 +20,7 @@ DECLARED_KEY = "declared"
 NO_KEY = "none"
 SCHEDULED_CALLER = "coord-scheduled-caller"  # the scheduled job that has enqueued a job with a key
 LENT_KEY = "coord-lent-key"  # if a scheduled job may be running with this job's unique key
+STANDBY = "coord-standby"  # "HOLDER DUE_UNIX_MS"; see `lifecycle.standbys`
 RUN = "coord-run"  # a RunInfo as JSON, in every job of a run
 ROW_ID = "coord-row-id"  # the id by which a job was known before its transaction committed
 MODULE = "coord-module"  # of the called function, unless that also creates the application

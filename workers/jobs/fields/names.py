@@ -12,6 +12,7 @@ NAME_CHARS_MAX = 100
 DEFAULT_STREAM = "default"  # of a durable function; see `published`
 PIPELINE_GROUPS = "pipeline."  # start of the names of groups that are stages of pipelines
 FLOW_GROUPS = "@flow."  # start of the names of groups that are children of durable functions
+STANDBY_KEYS = "@standby."  # unique keys; see `lifecycle.standbys`
 SPAWNING_QUEUE = "@spawning"  # in the ID that stands for a fan-out among the open jobs of a stage
 DEBOUNCE_LIMITS = "@debounce."  # start of the limits that keep runs of one debounce key apart
 ORDER_LIMITS = "@order."  # start of the limits that are order keys; see `order`

@@ -1,15 +1,23 @@
 """Lets the next success of its function end the wait of a job with default retries. No I/O.
 
-That success may be the end of an outage. It may also be unrelated, so a job is woken only once, and
-its backoff stays in force otherwise. A wait that the job has chosen itself is never shortened.
+That success may be the end of an outage, and so may a new `keep` call with the job's key. Both may
+also be unrelated, so a job is woken only once, and its backoff stays in force otherwise. A wait
+that the job has chosen itself is never shortened.
 """
+
+from contextlib import suppress
 
 from msgspec.structs import replace
 
+from coord.client import ops
+from coord.errors import Misuse
+from coord.protocol.model import KeyValue
 from coord.workers.jobs.fields.failing import Failing, Wakeup
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Job, JobId, decode_job, encode_job
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.lifecycle.error_kinds import last_failure
+from coord.workers.jobs.lifecycle.transitions import DueKind, PendingTxn, due_delete, due_put
 
 WAIT_MS_MIN = 180_000  # a shorter wait is not worth the only wakeup
 
@@ -48,3 +56,19 @@ def plan_wakeup(job: Job, success_unix_ms: int, now_unix_ms: int) -> Job | None:
     # If this was to be the last attempt, the job would lose the rest of its six hours.
     job = retry_time.after_failure(job, attempts.used(job), now_unix_ms, due_unix_ms)
     return replace(job, due_unix_ms=due_unix_ms, _failing=replace(failing, wakeup="used"))
+
+
+def build_wakeup_txn(
+    places: Places, job_id: JobId, kv: KeyValue, success_unix_ms: int, now_unix_ms: int
+) -> PendingTxn | None:
+    """Build the transaction that applies `plan_wakeup` to a delayed job (`kv`), if it is woken."""
+    job = decode_job(kv.value)
+    if job and (woken := plan_wakeup(job, success_unix_ms, now_unix_ms)):
+        with suppress(Misuse):  # a job of the maximum size keeps its time
+            operations = (
+                ops.put(kv.key, encode_job(woken)),
+                due_delete(places, job.due_unix_ms, job_id, DueKind.RUN),
+                due_put(places, woken.due_unix_ms, job_id, DueKind.RUN),
+            )
+            return PendingTxn((ops.modified(kv.key, "==", kv.mod_revision),), operations)
+    return None

@@ -5,6 +5,7 @@ fan_outs                   stores and enqueues spawned jobs that are too many fo
 unsent_jobs                finds the recipients that a stopped run has missed
 bulk_enqueue, bulk_cancel  create and cancel many jobs in few transactions
 collisions                 whether a call really duplicates the job that holds its unique key
+standbys                   handles a `keep` call that finds a failing job
 older_keys                 finds jobs whose unique key an earlier release made differently
 ownership                  joins a child job, and cancels it when its last owner gives it up
 old_children               keeps child jobs of an earlier run from overwriting newer results

@@ -35,6 +35,7 @@ from coord.workers.jobs.job import Job, JobId, encode_job, rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import tag_index
 from coord.workers.jobs.lifecycle.indexes import indexes_of
+from coord.workers.jobs.lifecycle.standbys import require_no_failing_holder
 from coord.workers.jobs.operations.debounce import can_stand_for
 from coord.workers.jobs.operations.enqueue import build_enqueue_txn, limited
 
@@ -121,6 +122,7 @@ def _build_duplicate_conditions(places: Places, new: NewJob) -> list[Compare]:
     if new.when_taken is WhenTaken.KEEP:
         # If the holder is the child of a durable function, the steward must record its new owner.
         conditions.append(ops.missing(places.groups + FLOW_GROUPS.encode(), prefix=True))
+        conditions.append(require_no_failing_holder(places, new.job.unique))
     return conditions
 
 

@@ -10,6 +10,7 @@ from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.lifecycle import transitions, unanswered
 from coord.workers.jobs.lifecycle.durable import FlowKeys, UserAction
 from coord.workers.jobs.lifecycle.error_kinds import is_retrying
+from coord.workers.jobs.lifecycle.standbys import is_standby
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.jobs.queries.business_keys import build_replay_txn
 from coord.workers.jobs.queries.lookup import find_moved
@@ -75,6 +76,8 @@ async def wake(job_space: JobSpace, job_id: JobId, by: str) -> State:
     for _ in range(TRIES_MAX):
         status = await find_moved(job_space, job_id)
         if status.job is None or status.state not in (State.LATER, State.RUNNING):
+            return status.state
+        if is_standby(status.job):  # it would run concurrently with the holder of its key
             return status.state
         is_held = status.state is State.RUNNING
         job = unanswered.cleared(status.job) if unanswered.needs_person(status.job) else status.job

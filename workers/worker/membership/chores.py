@@ -10,6 +10,7 @@ from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.jobs.families.index import FamilyKeys
 from coord.workers.jobs.fields.names import PIPELINE_GROUPS
 from coord.workers.jobs.keys import Places, unique_of
+from coord.workers.jobs.lifecycle.standbys import standbys_prefix
 from coord.workers.jobs.log_pages import LogKeys
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.steward.chore import Chore
@@ -38,6 +39,7 @@ lazy from coord.workers.steward.log_retention import LogRetentionChore
 lazy from coord.workers.steward.receipts import ReceiptChore
 lazy from coord.workers.steward.sending_runs import SendingRunChore
 lazy from coord.workers.steward.spawns import SpawnChore
+lazy from coord.workers.steward.standbys import StandbyChore
 
 
 def permanent_chores(timer: Timer) -> Sequence[Chore]:
@@ -53,6 +55,7 @@ def on_demand_chores(places: Places, timer: Timer) -> Sequence[OnDemandChore]:
     # Each lambda keeps its class from being imported here.
     return (
         OnDemandChore("spawns", lambda: SpawnChore(timer), places.spawns),
+        OnDemandChore("standbys", lambda: StandbyChore(), standbys_prefix(places)),
         OnDemandChore(
             "fan-outs", lambda: FanOutChore(timer, add_to_later_stages), families("fan-out")
         ),
