@@ -15,5 +15,6 @@ concurrency/                    event loops, threads and greenlets
 large_reads, snapshot_parts     read data that is too large for one response
 retrying, reserve               retry a request; write during a memory or disk alarm
 capabilities                    tells which optional methods a client has
+put_observer                    tells a recipe which values its user writes
 page_notice                     reports a web server that uses a member's certificate
 """
