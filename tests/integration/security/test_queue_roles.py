@@ -17,7 +17,7 @@ from coord.errors import Refused
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, BadArguments, Flow, Gate, Order, Signal, Unique, WhenTaken, roles
 from coord.workers.jobs.calls.new_job import NewJob
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Job, encode_job
 from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Rule
 from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
@@ -134,6 +134,22 @@ def test_a_refusal_for_a_limit_does_not_blame_the_group(endpoints):
         send = app.job(name="send", queue="mail", group="g", limits=["bank"])(lambda: None)
         with pytest.raises(Refused, match=r"limit/bank/[^;]*$"):
             send.enqueue()
+
+
+@pytest.mark.parametrize("user", ["web", "isolated"])
+def test_a_queue_role_lets_its_calls_wait_for_a_failing_job(endpoints, web, user):
+    with App(endpoints, user=user, password=user) as app:
+
+        @app.job(queue="mail", delay=600, unique=Unique(key=user, policy="keep", per_queue=True))
+        def book(who: str) -> None: ...
+
+        first = book.enqueue("ann").status()
+        web.put(first.kv.key, encode_job(msgspec.structs.replace(first.job, tries=5)))
+        web.put(app.places.unique(first.job.unique) + first.id.encode())  # as its fifth failure
+        bob, cyd = book.enqueue("bob"), book.enqueue("cyd")
+        assert len({first.id, bob.id, cyd.id}) == 3
+        assert bob.status().id == first.id
+        assert cyd.cancel() is app.jobs.cancel(first.id) is State.CANCELLED
 
 
 def test_an_isolated_role_cannot_have_workers_use_shared_names_for_it(endpoints):
