@@ -121,7 +121,7 @@ async def get(client: SessionStore, form: Format, app: str, name: str | None, pr
 @write_out()
 @with_aio_client
 async def describe(client: SessionStore, form: Format, app: str, prefix: str) -> None:
-    """List the settings of APP with their types, defaults and problems.
+    """List the settings of APP with their types and problems.
 
     This includes settings that programs declare, but that have no stored value. A default is shown
     only if it is a boolean, a number or a duration.

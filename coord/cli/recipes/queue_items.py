@@ -224,9 +224,10 @@ async def items(
     limit: int,
     prefix: str,
 ) -> None:
-    """List the items of the queue NAME, or count the items of all queues.
+    """List the items of the queue NAME.
 
-    Prints each item's state, ID, consumer (- if it has none) and body.
+    Prints each item's state, ID, consumer (- if it has none) and body. Without NAME, counts the
+    items of all queues.
 
     \b
     Example:
