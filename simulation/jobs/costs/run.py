@@ -192,15 +192,17 @@ class _Run:
 
     def _arrivals(self) -> list[tuple[float, list[Job]]]:
         scenario = self.scenario
-        jobs = [Job("render", {"is_poison": True})] * scenario.has_poison
-        jobs += [Job("render", attempts_max=scenario.attempts_max)] * scenario.jobs
         if not scenario.failing_jobs:
+            jobs = [Job("render", {"is_poison": True})] * scenario.has_poison
+            jobs += [Job("render", attempts_max=scenario.attempts_max)] * scenario.jobs
             return [(START_S, jobs)]
+        # With other argument names, the good jobs would be of another kind, and could overtake.
+        good = Job("render", {"is_bad": False}, attempts_max=scenario.attempts_max)
         bad = Job("render", {"is_bad": True}, attempts_max=scenario.attempts_max)
         return [
             (START_S, [Job("convert")] * SLOTS),
             (2 * START_S, [bad] * scenario.failing_jobs),
-            (2 * START_S + LATE_S, jobs),
+            (2 * START_S + LATE_S, [good] * scenario.jobs),
         ]
 
     def _enqueue(self, jobs: list[Job]) -> None:

@@ -91,9 +91,9 @@ SCENARIOS = (
     Scenario("sick, one attempt", 3, 120, 2, (), 8, 0, 1, has_sick_worker=True, dead_max=12),
     Scenario("failing customer", 2, 20, 1, (), 2, 0, failing_jobs=12, dead_max=12),
     # With one attempt, failing jobs look like a sick worker, so workers pause needlessly.
-    # That costs 23.3 s. If a tick of the circuit breaker comes just before its probe is due, the
+    # That costs 35.4 s. If a tick of the circuit breaker comes just before its probe is due, the
     # probe waits for the next tick, which adds a second for each slot.
-    Scenario("failing, one attempt", 2, 20, 1, (), 28, 0, 1, failing_jobs=12, dead_max=12),
+    Scenario("failing, one attempt", 2, 20, 1, (), 41, 0, 1, failing_jobs=12, dead_max=12),
     Scenario("half fail", 3, 120, 1, (), 3, 0, attempts_max=20, failure_rate=0.5),
     Scenario("deployment", 2, 16, 12, ((3, FaultAction.DEPLOY), (13, FaultAction.DEPLOY)), 4, 58),
     # Depending on the seed, this costs either 11.8 or 16.6 idle seconds.
