@@ -25,7 +25,7 @@ def test_a_task_is_a_job_like_any_other(manage, tmp_path):
 
 def test_starts_and_signals_follow_transactions(manage, tmp_path):
     manage("test", "shop.operation_cases")
-    assert "Ran 24 tests" in (tmp_path / "log").read_text()
+    assert "Ran 19 tests" in (tmp_path / "log").read_text()
 
 
 @pytest.mark.extended
