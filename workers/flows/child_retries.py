@@ -2,6 +2,7 @@
 
 This happens only while the parent waits for them. A deadline that was set at the enqueue would also
 end the retries of children that the parent never awaits, and that are meant to outlive it.
+A durable child passes the end on to the children that it awaits.
 """
 
 import asyncio
@@ -9,11 +10,13 @@ from collections.abc import Sequence
 from itertools import batched, groupby
 from operator import attrgetter
 
+from attrs import evolve
 from msgspec.structs import replace
 
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.operations.wakeup import build_update_txn
+from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.operations.wakeup import build_resume_txn, build_update_txn
 from coord.workers.jobs.queries.lookup import FIND_JOBS, find_all
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import send
@@ -41,5 +44,15 @@ async def _end(job_space: JobSpace, status: JobStatus, end_unix_ms: int) -> None
         return
     until_unix_ms = min(job.retry_until_unix_ms, end_unix_ms)  # 0 before the first failure
     job = replace(job, _patience_end_unix_ms=end_unix_ms, retry_until_unix_ms=until_unix_ms)
-    txn = await build_update_txn(job_space, status, job)
+    if await _awaits_jobs(job_space, status, job):
+        txn = await build_resume_txn(job_space, evolve(status, job=job))
+    else:
+        txn = await build_update_txn(job_space, status, job)
     await send(job_space.client, job_space.places, txn.compare, txn.ops)
+
+
+async def _awaits_jobs(job_space: JobSpace, status: JobStatus, job: Job) -> bool:
+    """Tell whether a child waits for jobs itself, so that a replay must pass the end on."""
+    if not (job.is_durable and status.state is State.LATER):
+        return False
+    return bool((await job_space.client.get(FlowKeys(job_space.places, status.id).awaited)).kvs)

@@ -180,7 +180,7 @@ def plan_retry(
         or _was_abandoned(run)
         or request.scope == "done"
     ):
-        raise _build_nothing_to_retry_error(run, request)
+        raise _build_nothing_to_retry_error(run, request, job_counts)
 
     # Then add the stages that those changes affect, until no rule adds any more.
     given_up_stages = {request.given_up[0]} if request.given_up else set()
@@ -312,10 +312,17 @@ def _get_requested_restarts(spec: Pipeline, request: RetryRequest) -> set[str]:
     return spec.later_than(request.stage) if request.again else set()
 
 
-def _build_nothing_to_retry_error(run: Run, request: RetryRequest) -> Refused:
+def _build_nothing_to_retry_error(
+    run: Run, request: RetryRequest, job_counts: Leftovers
+) -> Refused:
     if run.state not in RUN_ENDED:
         return PipelineStillRunning("the pipeline is still running, and has no failed job to retry")
     if not request.stage:
+        if tolerant_stages := sorted(name for name, count in job_counts.failures.items() if count):
+            return NothingToRetry(
+                f"no stage has failed, but {', '.join(tolerant_stages)} continued after failed "
+                "jobs; to retry those jobs, name their stage"
+            )
         return NothingToRetry()
     return NothingToRetry(
         f"nothing to retry: no job of stage {request.stage} has failed; --again "

@@ -31,6 +31,9 @@ class Shop:
         def reserve_in_step(flow: Flow, number: int = 0) -> None:
             flow.step(reserve, number)
 
+        def delegate(flow: Flow) -> None:
+            self.child.enqueue().result()
+
         def order(flow: Flow) -> None:
             body(flow, self)
 
@@ -39,6 +42,7 @@ class Shop:
 
         self.book = book
         self.child = self.app.job(**child_options)(reserve_in_step if is_child_durable else reserve)
+        self.delegate = self.app.job(delegate)
         is_async = body.__name__.startswith("async_")
         self.order = self.app.job(total_limit="100m")(async_order if is_async else order)
 
@@ -91,6 +95,13 @@ def undoes(flow, shop):
     shop.child.enqueue().result()
 
 
+def catches_through_a_child(flow, shop):
+    try:
+        shop.delegate.enqueue().result()
+    except JobFailed:
+        flow.step(shop.book, "fallback")
+
+
 async def async_gathers(flow, shop):
     handle = await shop.child.enqueue_async()
     await asyncio.gather(handle.result(), return_exceptions=True)
@@ -102,6 +113,8 @@ async def async_gathers(flow, shop):
     [
         (catches, False, State.DONE),
         (catches, True, State.DONE),
+        (catches_through_a_child, False, State.DONE),
+        (catches_through_a_child, True, State.DONE),
         (catches_and_raises, False, State.DEAD),
         (catches_the_first, False, State.DONE),
         (reads_the_outcome, False, State.DONE),
@@ -134,3 +147,26 @@ def does_not_wait(flow, shop):
 )
 def test_other_children_keep_their_retries(body, options, state):
     assert Shop(body, **options).after_outage() == (state, ["reserved"])
+
+
+@pytest.mark.parametrize("is_child_durable", [False, True])
+def test_a_child_that_is_retried_afterwards_gets_its_six_hours(is_child_durable):
+    shop = Shop(reads_the_outcome, is_child_durable=is_child_durable)
+    with Kit(shop.app, check_failures=False) as kit:
+        shop.order.enqueue()
+        kit.advance(minutes=101)
+        (child,) = kit.jobs("default", State.DEAD)
+        shop.app.jobs.replay(child.id)
+        kit.advance(minutes=5)
+        shop.is_down = False
+        kit.advance(minutes=10)
+    assert shop.ledger == ["fallback", "reserved"]
+
+
+def test_the_next_run_of_a_schedule_does_not_end_the_retries_of_a_child():
+    shop = Shop(has_no_fallback)
+    shop.app.periodic("*/20 * * * *", shop.delegate)
+    with Kit(shop.app, check_failures=False) as kit:
+        kit.advance(minutes=50)
+        assert kit.counts("default")[State.DEAD] == 0
+        assert kit.counts("default")[State.LATER] == 2

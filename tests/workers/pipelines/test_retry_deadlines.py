@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.workers import App, Flow, Kit, PipelineBuilder
+from coord.workers import App, Flow, Kit, NothingToRetry, PipelineBuilder
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL, level_of
 from coord.workers.jobs.job import Job, decode_job, encode_job
 from coord.workers.pipelines.run import Run, StageRun, decode_run, encode_run
@@ -21,7 +21,7 @@ def _quiet(caplog):
 class Night:
     """A stage that fails until a minute, and one that follows it. The first run is at minute 0."""
 
-    def __init__(self, *, works_from=1_000, is_durable=False, **options):
+    def __init__(self, *, works_from=1_000, is_durable=False, has_child=False, **options):
         self.app = App()
         self.kit = Kit(self.app, start="2026-03-02T00:59:59Z", check_failures=False)
         self.attempts = []
@@ -41,6 +41,13 @@ class Night:
 
         self.fetch = self.app.job(**options)(fetch_durably if is_durable else fetch)
         self.report = report
+        if has_child:
+            child = self.fetch
+
+            def fetch_in_child(flow: Flow) -> None:
+                child.enqueue().result()
+
+            self.fetch = self.app.job(fetch_in_child)
 
     @property
     def minute(self):
@@ -58,6 +65,8 @@ class Night:
     [
         ({}, {}, 18, [18]),
         ({"is_durable": True}, {}, 18, [18]),
+        ({"has_child": True}, {}, 18, [18]),
+        ({"has_child": True, "is_durable": True}, {}, 18, [18]),
         ({"works_from": 12}, {}, 17, [17]),
         ({"retry_for": "1h"}, {}, 17, []),
         ({}, {"on_failure": "stop"}, 17, []),
@@ -134,6 +143,19 @@ def test_a_repair_restarts_the_retries_with_the_timeout():
         night.app.pipelines.retry(pipeline)
         kit.advance(minutes=25)
     assert night.reports == [48]
+
+
+@pytest.mark.parametrize("has_child", [False, True])
+def test_a_stage_that_continued_is_repaired_by_its_name(has_child):
+    night = Night(works_from=32, has_child=has_child)
+    with night.kit as kit:
+        pipeline = night.app.pipelines.start(night.build(timeout="20m"))
+        kit.advance(minutes=30)
+        with pytest.raises(NothingToRetry, match="fetch continued after failed jobs"):
+            night.app.pipelines.retry(pipeline)
+        night.app.pipelines.retry(pipeline, "fetch")
+        kit.advance(minutes=10)
+    assert night.attempts[-1] == 32
 
 
 def test_the_deadlines_are_stored_as_in_the_golden_file_at_any_level():

@@ -245,6 +245,8 @@ def with_record_of(job: Job, other: Job) -> Job:
 
 def reset(job: Job) -> Job:
     """Return the job with all attempt counters cleared, for a replay."""
+    if job.has_parent:  # a parent that still has a deadline ends the retries again
+        job = replace(job, _patience_end_unix_ms=0)
     return replace(
         retry_time.restart_retry_window(unanswered.cleared(job)),
         tries=0,
