@@ -52,6 +52,11 @@ def failure_within(error: BaseException) -> Failure:
     return next((failure for failure in worst_first if failure in failures), Failure.NONE)
 
 
+def may_name_outage(class_name: str) -> bool:
+    """Guess from the bare name of a class whether an outage raises it. Use this only for advice."""
+    return class_name in _OUTAGE_NAMES
+
+
 def status_of(error: BaseException) -> int | None:
     """Return the HTTP status of the response that an exception itself reports; None without one."""
     readers = (_STATUS_READERS.get(name) for name in _class_names(error))
@@ -255,6 +260,10 @@ _RULES = {
     for package in packages.split()
     for rule, names in rules.items()
     for name in names.split()
+}
+_OUTAGE_NAMES = {
+    *(name.partition(".")[2] for name, rule in _RULES.items() if rule is not Failure.NONE),
+    *("BrokenPipeError", "ConnectionAbortedError", "ConnectionResetError"),
 }
 _STATUS_READERS = {
     "urllib.HTTPError": _read_at("code"),

@@ -5,6 +5,7 @@ A job without retry options holds up that work for six hours. The doctor, the al
 
 The cost does not depend on how many jobs fail or wait. Callers pass a sample of the jobs, waiting
 jobs are only counted, and a reader examines the gates of at most `PIPELINES_MAX` pipelines, once.
+Work that waits for a job's waiting parent counts too, for `GENERATIONS_MAX` generations.
 A role that is limited to some queues gets a report without the parts that it cannot read.
 """
 
@@ -16,6 +17,7 @@ from contextlib import suppress
 from attrs import frozen
 
 from coord.client import ops
+from coord.recipes.parts.call_failures import may_name_outage
 from coord.recipes.parts.paging import read_each, read_keys
 from coord.workers.errors import UnknownPipeline
 from coord.workers.gates.conditions import Condition, Drained, store_leaves
@@ -23,14 +25,15 @@ from coord.workers.gates.store import GateStore
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.calls.checks import ATTEMPTS_DEFAULT
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.fields.names import ORDER_LIMITS
+from coord.workers.jobs.fields.names import ORDER_LIMITS, STANDBY_KEYS
 from coord.workers.jobs.fields.tracebacks import headline, origin
 from coord.workers.jobs.job import Attempt, Job, JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import unique_of
-from coord.workers.jobs.lifecycle import attempts, unanswered
+from coord.workers.jobs.lifecycle import attempts, standbys, unanswered
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.error_kinds import is_retrying, last_failure
+from coord.workers.jobs.operations.purge import find_readable
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
@@ -42,6 +45,7 @@ from coord.workers.schedules.schedule import Overlap
 from coord.workers.schedules.store import ScheduleStore
 
 PIPELINES_MAX = 100
+GENERATIONS_MAX = 5
 NAMED_MAX = 3  # of each kind of waiting work; the others are counted
 _EXCEPTION = re.compile(r"(?:.*<locals>\.|__main__\.)?(?P<name>(?:\w+\.)*\w+)(?::|$)")
 _UNDECLARABLE = ("Retry", "ExceptionGroup", "Exception")  # their class says nothing about the input
@@ -105,19 +109,23 @@ class BlockedWorkReader:
         if not jobs:
             return None
         lines: dict[str, tuple[JobId, int]] = {}
-        parents: dict[str, JobId] = {}
+        holders: list[JobId] = []
         stages: dict[str, JobId] = {}
         schedules: dict[str, JobId] = {}
+        parents, ancestors = await self._find_ancestors(jobs)
+        stalled = jobs | ancestors
         with if_permitted():
-            lines = await self._count_lines(jobs)
+            lines = await self._count_lines(stalled)
         with if_permitted():
-            parents = await self._find_parents(jobs)
+            holders = await self._find_awaited_holders(jobs)
         with if_permitted():
-            stages, schedules = await self._find_runs(jobs)
+            stages, schedules = await self._find_runs(stalled)
         gates_by_queue = await self._read_gates()
-        gates = [*gates_by_queue.get(queue, ()) for queue in {job_id.queue for job_id in jobs}]
+        queues = sorted({job_id.queue for job_id in stalled})
+        gates = [*dict.fromkeys([*gates_by_queue.get(queue, ()) for queue in queues])]
         others = [
             *_shorten([f"the parent job {parent}" for parent in parents], "parent jobs"),
+            *([f"{_count_jobs(len(holders))} with the same unique key"] if holders else ()),
             *_shorten([*stages], "stages"),
             *_shorten([f"later runs of schedule {name}" for name in schedules], "schedules"),
             *_shorten(gates, "gates"),
@@ -126,9 +134,11 @@ class BlockedWorkReader:
         total = sum(count for _, count in lines.values())
         blockers = (
             *(job_id for job_id, _ in lines.values()),
-            *(parents | stages | schedules).values(),
+            *parents.values(),
+            *holders,
+            *(stages | schedules).values(),
         )
-        job_id = next(iter(blockers or jobs))
+        job_id = next((blocker for blocker in blockers if blocker in jobs), next(iter(jobs)))
         return BlockedWork(
             job=job_id,
             waiting=(*_shorten(by_key, "order keys"), *others),
@@ -137,7 +147,7 @@ class BlockedWorkReader:
         )
 
     async def _count_lines(self, jobs: Mapping[JobId, Job]) -> dict[str, tuple[JobId, int]]:
-        """Return, by the limit of an order key, its failing job and the number behind that."""
+        """Return, by the limit of an order key, its first job and the number behind that."""
         places = self._job_space.places
         heads = {
             limit: job_id
@@ -155,14 +165,41 @@ class BlockedWorkReader:
         replies = zip(heads.items(), await read_each(self._job_space.client, reads), strict=True)
         return {limit: (job_id, reply.count) for (limit, job_id), reply in replies if reply.count}
 
-    async def _find_parents(self, jobs: Mapping[JobId, Job]) -> dict[str, JobId]:
+    async def _find_awaited_holders(self, jobs: Mapping[JobId, Job]) -> list[JobId]:
+        """Return the jobs for which a `keep` call waits."""
+        places = self._job_space.places
+        reads = {
+            job_id: ops.get(places.unique(STANDBY_KEYS + job.unique), prefix=True, count_only=True)
+            for job_id, job in jobs.items()
+            if standbys.is_failing_holder(job, _get_failure(job).number)
+        }
+        replies = await read_each(self._job_space.client, [*reads.values()])
+        return [job_id for job_id, reply in zip(reads, replies, strict=True) if reply.count]
+
+    async def _find_ancestors(
+        self, jobs: Mapping[JobId, Job]
+    ) -> tuple[dict[JobId, JobId], dict[JobId, Job]]:
+        """Return the `_find_parents` of several generations, and those of them that can be read."""
+        parents: dict[JobId, JobId] = {}
+        ancestors: dict[JobId, Job] = {}
+        generation = jobs
+        with if_permitted():
+            for _ in range(GENERATIONS_MAX):
+                found = await self._find_parents(generation)
+                parents |= {parent: found[parent] for parent in found if parent not in parents}
+                statuses = find_readable(self._job_space, found)
+                generation = {status.id: status.job async for status in statuses if status.job}
+                ancestors |= generation
+        return parents, ancestors
+
+    async def _find_parents(self, jobs: Mapping[JobId, Job]) -> dict[JobId, JobId]:
         """Return the durable functions that are waiting for one of the jobs, with that child."""
-        children = defaultdict[str, list[JobId]](list)
+        children = defaultdict[JobId, list[JobId]](list)
         for job_id, job in jobs.items():
             if job.has_parent and job.origins:
-                children[job.origins[-1]].append(job_id)
+                children[JobId.parse(job.origins[-1])].append(job_id)
         places = self._job_space.places
-        keys = [FlowKeys(places, JobId.parse(parent)).awaited for parent in children]
+        keys = [FlowKeys(places, parent).awaited for parent in children]
         waits = zip(children.items(), await read_keys(self._job_space.client, keys), strict=True)
         return {
             parent: child
@@ -180,8 +217,8 @@ class BlockedWorkReader:
         for job_id, job in jobs.items():
             if stage := stage_of(job.group):
                 members.setdefault(stage, job_id)
-            elif job._patience_end_unix_ms:
-                continue  # its retries end before the next run
+            elif job._patience_end_unix_ms and keeps_failing(job):
+                continue  # its own retries end before the next run, but not those of a child
             elif (info := run_of(job)) and job.unique == unique_of(info.schedule):
                 turns.setdefault(info.schedule, job_id)
         pipelines = [*dict.fromkeys(pipeline for pipeline, _ in members)]
@@ -258,9 +295,12 @@ def _build_declaration(job: Job) -> str:
     failure = _get_failure(job)
     is_exception = failure is job.failed_step or origin(failure.cause)
     exception = _EXCEPTION.match(headline(failure.cause)) if is_exception else None
-    if exception is None or exception["name"].rpartition(".")[2] in _UNDECLARABLE:
+    name = exception["name"] if exception else "Exception"
+    class_name = name.rpartition(".")[2]
+    # Declaring the class of an outage would make all jobs fail permanently in the next one.
+    if class_name in _UNDECLARABLE or may_name_outage(class_name):
         return "raise NoRetry(...)"
-    return f"no_retry_for=[{exception['name']}]"
+    return f"no_retry_for=[{name}]"
 
 
 def _describe_stage(stage: str, pipeline: str, run: Run) -> str:

@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from coord.workers import App, Drained, Flow, Gate, Kit, Order, PipelineBuilder, Retry
+from coord.workers import App, Drained, Flow, Gate, Kit, Order, PipelineBuilder, Retry, Unique
 from coord.workers.doctor import started_backlogs
 from coord.workers.overview.blocked_work import BlockedWorkReader
 from coord.workers.testing.kit_failures import UnnoticedFailure
@@ -32,6 +32,30 @@ def close_gate(shop):
     shop.app.gates.set(Gate("after-send", Drained("out"), queue="reports"))
 
 
+def order_behind_parent(shop):
+    for _ in range(2):
+        shop.parent.options(order=Order("account")).enqueue(is_fan_out=False)
+
+
+def stage_behind_grandparent(shop):
+    @shop.app.job
+    def grandparent(flow: Flow) -> None:
+        shop.parent.enqueue(is_fan_out=False).result()
+
+    builder = PipelineBuilder("night")
+    builder.stage(grandparent)()
+    shop.app.pipelines.start(builder.build())
+
+
+def gate_behind_parent(shop):
+    programs.catch_failure(shop)
+    shop.app.gates.set(Gate("after-parent", Drained("default"), queue="reports"))
+
+
+def schedule_parent(shop):
+    shop.app.schedule("load", "31 * * * *", shop.parent.call(is_fan_out=False))
+
+
 def schedule(overlap, *, is_pipeline=False):
     def start(shop):
         work = shop.send.call(-1)
@@ -53,6 +77,10 @@ def schedule(overlap, *, is_pipeline=False):
         (programs.continue_after_stage, "holds up stage send of pipeline night"),
         (programs.fan_out, "holds up the parent job default:"),
         (programs.catch_failure, "holds up the parent job default:"),
+        (order_behind_parent, "holds up 1 job with order key account, the parent job"),
+        (stage_behind_grandparent, ", stage grandparent of pipeline night"),
+        (gate_behind_parent, ", gate after-parent;"),
+        (schedule_parent, ", later runs of schedule load;"),
         (schedule("queue_all"), "holds up later runs of schedule load;"),
         (schedule("skip", is_pipeline=True), ", later runs of schedule load;"),
     ],
@@ -79,6 +107,26 @@ def test_runs_that_do_not_wait_are_not_named(overlap):
         assert "holds up" not in find_failing(kit).text
 
 
+def test_the_doctor_names_a_keep_call_that_waits():
+    shop = Shop(unique=Unique(key="all", policy="keep"))
+    with shop as kit:
+        shop.send.enqueue(-1)
+        kit.advance(minutes=1)
+        assert "holds up" not in find_failing(kit).text
+        shop.send.enqueue(1)
+        kit.advance(minutes=1)
+        assert "holds up 1 job with the same unique key;" in find_failing(kit).text
+
+
+def test_no_time_is_estimated_if_only_failing_children_remain():
+    shop = ShopWithParent()
+    with shop as kit:
+        parent = shop.parent.enqueue(is_fan_out=True)
+        kit.advance(minutes=1)
+        progress = parent.descendants()
+    assert (progress.done, progress.retrying, progress.time_left) == (1, 1, None)
+
+
 def test_an_alert_counts_the_jobs_without_naming_their_order_key():
     shop = Shop(order=Order("ann@example.org"))
     with shop as kit:
@@ -95,6 +143,8 @@ def test_an_alert_counts_the_jobs_without_naming_their_order_key():
     ("error", "declaration"),
     [
         (Declined("card 4: no"), f"no_retry_for=[{__name__}.Declined]"),
+        (ConnectionRefusedError(), "raise NoRetry(...)"),
+        (type("OperationalError", (Exception,), {})("connection failed"), "raise NoRetry(...)"),
         (Retry(), "raise NoRetry(...)"),
         (Exception("no"), "raise NoRetry(...)"),
     ],

@@ -113,7 +113,7 @@ def test_a_job_that_is_not_failing_is_refused():
         done = shop.send.enqueue(1)
         kit.run()
         delayed = shop.send.options(delay="1h").enqueue(2)
-        for job, words in ((done, "has ended"), (delayed, "is not failing")):
+        for job, words in ((done, "has ended"), (delayed, "is not failing.*coord doctor")):
             with pytest.raises(Refused, match=words):
                 shop.app.jobs.end_retries(job.id)
         with pytest.raises(Refused, match="has no error"):

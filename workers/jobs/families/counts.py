@@ -164,7 +164,8 @@ async def count_family(
         pace = msgspec.json.decode(pace_kv.value, type=Pace)
     else:
         pace = Pace(total, min(addition.unix_ms for addition in additions))
-    is_stopped = keys.stop(family) in stops
+    # The pace so far does not show when a failing job will succeed.
+    has_pace = keys.stop(family) not in stops and counts["retrying"] < waiting
     open_prefixes = [keys.entries(name, "open") for name in names if counts["open"]]
     return RunProgress(
         total=total,
@@ -175,7 +176,7 @@ async def count_family(
         cancelled=counts["cancelled"],
         retrying=counts["retrying"],
         error=errors[0].decode(errors="replace") if errors else "",
-        left_ms=None if is_stopped else _estimate_left_ms(pace, waiting, space.timer.now_unix_ms()),
+        left_ms=_estimate_left_ms(pace, waiting, space.timer.now_unix_ms()) if has_pace else None,
         running=min(await _count_running(space, open_prefixes), waiting),
         interrupted=interrupted,
     )

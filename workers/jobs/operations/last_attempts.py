@@ -66,7 +66,10 @@ async def find_obstacle(job_space: JobSpace, status: JobStatus) -> str:
     if unanswered.needs_person(job):
         return f"job {status.id} is {unanswered.CAUSE}"
     if not is_failing(status):
-        return f"job {status.id} is not failing, so it has no retries to end; you can cancel it"
+        return (
+            f"job {status.id} is not failing, so it has no retries to end; if it waits for a "
+            "failing job, end the retries of that job, which `coord doctor` reports"
+        )
     return ""
 
 
