@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.recipes import BlobStore
+from coord.recipes import BlobStore, Instance, blocking
 from coord.testing.local_cluster import started_cluster, stop
 from coord.workers import (
     App,
@@ -150,6 +150,17 @@ def test_examples_run_on_a_durable_function(line, kit, shop, shell):
     if "resolve" in line or "stream" in line:
         handle.signal("approved")
     shell("job find fulfil 17" if "$(" in line else "version", line, job=handle.id)
+
+
+@examples("job end-retries|errors --end-retries")
+def test_examples_run_on_a_failing_job(line, kit, shop, shell):
+    @shop.app.job(queue="mail")
+    def connect() -> None:
+        raise ConnectionError("the provider is down")
+
+    failing = connect.enqueue().id
+    (kind,) = set(re.findall(r"mail:[0-9a-f]{16}\b", shell("errors -w json")))
+    shell(line, job=kind if line.startswith("errors") else failing)
 
 
 @examples("job (retry|delete|logs)|queue (replay|dead|purge)|errors")
@@ -302,13 +313,25 @@ def test_examples_run_on_a_subscription(line, shop, shell, request):
     assert "page_on_call" in shell(line)
 
 
+@examples("items (revive|discard)")
+def test_examples_run_on_a_dead_item(line, member, shell):
+    shell(f"put queues/mail/dead/{line.split()[-1]} a", line)
+
+
+@examples("service (drain|undrain)")
+def test_examples_run_on_an_instance(line, member, shell):
+    with (
+        coord.connect() as client,
+        blocking.Registry(client).register("search", Instance("10.0.0.7:80")),
+    ):
+        shell(*["service drain search 10.0.0.7:80"] * ("undrain" in line), line)
+
+
 @examples("items|config|service|progress|celery")
 def test_examples_run_on_recipes(line, kit, shell):
     shell("config set search rate 1", "items put mail a")
     if "gate" in line:
         shell("items gate mail --signal")
-    if "revive" in line or "discard" in line:
-        shell(f"put queues/mail/dead/{line.split()[-1]} a")
     shell(line)
 
 

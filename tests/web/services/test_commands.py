@@ -188,9 +188,13 @@ def start_as_in_the_guide(start, tmp_path, level, module="backends"):
     return start(*command.split(), "--until-empty", **variables)
 
 
-@pytest.mark.parametrize("module", ["backends", "checked"])
-def test_a_failed_system_check_stops_the_start_and_is_named(start, tmp_path, module):
-    assert start_as_in_the_guide(start, tmp_path, "Error", module).wait(300) == 2
+def test_a_service_file_that_names_the_removed_module_fails(start, tmp_path):
+    assert start_as_in_the_guide(start, tmp_path, "Warning", "checked").wait(300) == 2
+    assert "No module named 'coord.django.checked'" in (tmp_path / "log").read_text()
+
+
+def test_a_failed_system_check_stops_the_start_and_is_named(start, tmp_path):
+    assert start_as_in_the_guide(start, tmp_path, "Error").wait(300) == 2
     log = (tmp_path / "log").read_text()
     assert "(shop.X001) there is no mail server" in log
     assert "system checks have failed" in log.splitlines()[-1]
