@@ -32,7 +32,7 @@ from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
 from coord.recipes.parts.idle import IdleLine
 from coord.recipes.parts.interfaces import Gate, KeptLease, KeyStore, only
 from coord.recipes.parts.timer import WallTimer
-from coord.recipes.parts.waits import through_outages, while_kept
+from coord.recipes.parts.waits import through_outages
 from coord.recipes.queue import Claimed, Done, Queue, id_bytes, id_text
 
 _ID_BYTES = 64
@@ -88,7 +88,7 @@ class Consumer:
         if queue.settings.done_ttl_ms is not None and implements(queue.client, LeaseMaker):
             self._records = ExpiryLeases(queue.client, WallTimer())
         client = queue.client
-        admission = Admission(client, queue.prefix, gate, lambda: self._claimer.holding)
+        admission = Admission(client, queue.prefix, gate)
         self._admission = admission
         shape = _Shape(queue, name, admission)
         self._claimer = Claimer(client, session, queue.ready, self._target, admission.guards, shape)
@@ -286,11 +286,8 @@ class Consumer:
         """Claim, and wait if there is nothing to claim. The list may be empty."""
         if kvs := await self._claim_now(limit):
             return kvs
-        if self._admission.is_collecting and not self._claimer.shut:
-            # Not in line, because the first consumer in it waits for this one to complete.
-            await while_kept(self._session, self._arrival())
-            return []
-        return await self._idle.claim(limit, seen_empty=True)
+        with self._declaration.refreshing():
+            return await self._idle.claim(limit, seen_empty=True)
 
     def _claimed(self, kv: KeyValue) -> Claimed:
         item = id_text(kv.key.removeprefix(self._target))

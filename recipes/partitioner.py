@@ -13,6 +13,7 @@ it cancels the work, and releases the claim when `HeldItem` reports the end.
 
 import asyncio
 import logging
+import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
@@ -28,7 +29,8 @@ from coord.client.concurrency.shield import outlasting
 from coord.client.concurrency.tasks import first_of
 from coord.client.ops import Text
 from coord.client.retrying import keep_running
-from coord.errors import CoordError, Refused
+from coord.client.session import Session
+from coord.errors import CoordError, ErrorCode, Refused, error_from
 from coord.protocol.model import Cause, Event, KeyValue
 from coord.protocol.requests import PutReply, RangeReply
 from coord.recipes.division import Division
@@ -39,6 +41,7 @@ from coord.recipes.partitions.held_item import Share as Share
 from coord.recipes.partitions.keys import CLAIMS, ERRORS, ITEMS, MEMBERS, item_key, item_text
 from coord.recipes.partitions.view import PartitionView
 from coord.recipes.parts.background_loop import BackgroundLoop
+from coord.recipes.parts.closing import before_close
 from coord.recipes.parts.declarations import Declaration, RecipeKind
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
 from coord.recipes.parts.line import lease_name
@@ -97,6 +100,7 @@ class Partitioner:
         )
         self._has_changed = asyncio.Event()
         self._must_stop = asyncio.Event()
+        self._is_client_closing = False
         self._has_left = asyncio.Event()
         self._has_left.set()
 
@@ -146,7 +150,7 @@ class Partitioner:
             Exception: the last error of `work`, if it has failed for 30 seconds on all of this
                 member's items (at least two) while it worked on another member. All items are
                 first stopped and given up.
-            Unavailable: the client was closed.
+            Unavailable: the client was closed. Closing it first stops the work, and waits for that.
         """
         check_callback("work", work, may_be_async=True)
         is_blocking = calling_thread.get() is not None and not is_async(work)
@@ -156,6 +160,8 @@ class Partitioner:
         try:
             async with self._declaration:
                 await first_of(self._must_stop.wait(), self._until_stopped(call))
+            if self._is_client_closing:
+                raise error_from(ErrorCode.STOPPING, "the client was closed")
         except _WorkFailed as failed:
             raise failed.error from None
         finally:
@@ -175,14 +181,27 @@ class Partitioner:
             self._sick_since_s = None
             # Held items remain held during an outage, until the session ends.
             joining = partial(self._take_part, session, work)
-            try:
-                await while_kept(session, keep_running(joining, self._background_loop.fails))
-            except SessionLost:
-                # The claims are lost, so work that does not stop need not delay the next session.
-                await self._stop_all()
-            except BaseException:
-                await self._leave(session)
-                raise
+            with before_close(session, partial(self._leave_before_close, session)):
+                try:
+                    await while_kept(session, keep_running(joining, self._background_loop.fails))
+                except SessionLost:
+                    # The claims are lost, so work that does not stop need not delay a new session.
+                    await self._stop_all()
+                except BaseException:
+                    await self._leave(session)
+                    raise
+
+    async def _leave_before_close(self, session: KeptLease) -> None:
+        """End `run` before the client releases the claims, or else leave them to expire."""
+        assert isinstance(session, Session)
+        # Work that closes the client would wait for itself.
+        if not any(held.is_caller for held in self._held.values()):
+            self._is_client_closing = not self._must_stop.is_set()
+            self.stop()
+            is_exiting = not threading.main_thread().is_alive()  # the exit ends stuck threads
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._until_left(), STUCK_S if is_exiting else None)
+        session.suspend()
 
     async def _take_part(self, session: KeptLease, work: Work) -> None:
         """Join, and return if somebody else deletes this member's key."""

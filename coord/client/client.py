@@ -97,9 +97,12 @@ class Client(NodeCalls):
     async def close(self) -> None:
         """End sessions (revoking their leases, for at most a second), watches and connections.
 
-        Pending requests raise NotDone if they were never sent, and MaybeDone otherwise.
+        Pending requests raise NotDone if they were never sent, and MaybeDone otherwise. A running
+        partitioner first stops its work, and this waits for that.
         """
-        await asyncio.gather(*(session.close() for session in list(self._sessions)))
+        # In two steps, because work that is stopping may hold a lock under another session.
+        await asyncio.gather(*(session._prepare_close() for session in list(self._sessions)))
+        await asyncio.gather(*(session._revoke() for session in list(self._sessions)))
         await self._driver.close()
 
     @property

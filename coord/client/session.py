@@ -188,8 +188,14 @@ class Session:
         If the cluster cannot be reached within a second, the lease expires by itself. No effect if
         already closed or lost.
         """
+        await self._prepare_close()
+        await self._revoke()
+
+    async def _prepare_close(self) -> None:
         if self._before_close is not None and not self._is_inherited:
             await self._before_close()
+
+    async def _revoke(self) -> None:
         if not self._open or self._is_inherited:
             return
         self._open = False

@@ -10,14 +10,13 @@ When a guard fails, `refresh` reads the gates again.
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
-from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, TxnOp
 from coord.recipes.gates.awaited import Unfinished, find_unfinished
 from coord.recipes.gates.conditions import Awaited, Present, leaves
@@ -49,22 +48,11 @@ class Admission:
         prefix: the prefix of the queue.
         own: the gate that was passed to the consumer. If it is the gate of the queue, the consumer
             obeys it even if its declaration is not `strict`.
-        holding: returns the consumer's claims, by key.
-
-    Attributes:
-        is_collecting: whether the consumer may claim only because it holds the awaited items.
     """
 
-    def __init__(
-        self,
-        client: KeyStore,
-        prefix: bytes,
-        own: Gate | QueueGate | None,
-        holding: Callable[[], Mapping[bytes, KeyValue]],
-    ) -> None:
+    def __init__(self, client: KeyStore, prefix: bytes, own: Gate | QueueGate | None) -> None:
         self._client = client
         self._prefix = prefix
-        self._holding = holding
         self._obeys_any_declaration = isinstance(own, QueueGate)
         self._stored = own if isinstance(own, QueueGate) else QueueGate(client, prefix)
         self._own = None if isinstance(own, QueueGate) else own
@@ -78,7 +66,6 @@ class Admission:
         """The ID of the awaited item that the next claim must take."""
         self._waiting_since_s: float | None = None
         self._reported: set[str] = set()
-        self.is_collecting = False
 
     def guards(self) -> tuple[Compare, ...]:
         """Return the conditions for the next claim."""
@@ -121,7 +108,6 @@ class Admission:
         """Update the guards. If the consumer may not claim, return how to wait."""
         self._guards = self._closed
         self._only = None
-        self.is_collecting = False
         if self._own is not None and not await self._is_open(self._own):
             return self._own.wait
         stored = await self._stored._read()
@@ -144,11 +130,7 @@ class Admission:
         if ready := [each for each in unfinished if each.place == "ready"]:
             self._only = ready[0].item.id.encode()
             guards.append(ops.exists(ready[0].key))
-        elif all(each.item not in stored_items and self._holds(each) for each in unfinished):
-            # None is left, or this consumer may be collecting a batch, which its own gate allows.
-            self.is_collecting = bool(unfinished)
-            guards += [ops.created(each.key, "==", each.create_revision) for each in unfinished]
-        else:
+        elif unfinished:
             keys = [*(guard.key for guard in guards), *(each.key for each in unfinished)]
             return partial(self._changed, keys, revision, self._report_unfinished(unfinished))
         self._guards = tuple(guards)
@@ -178,10 +160,6 @@ class Admission:
         opening = decoded(latch, Opening)
         awaited = () if opening is None else opening.awaited
         return [item for item in awaited if item.queue.encode() == self._prefix]
-
-    def _holds(self, item: Unfinished) -> bool:
-        held = self._holding().get(item.key)
-        return held is not None and held.create_revision == item.create_revision
 
     async def _changed(self, keys: list[bytes], revision: int, timeout_s: float | None) -> None:
         with suppress(TimeoutError):  # time to report the wait

@@ -27,7 +27,6 @@ class Unfinished:
     item: Awaited
     place: Place
     key: bytes
-    create_revision: int
 
 
 async def find_unfinished(
@@ -39,7 +38,7 @@ async def find_unfinished(
     if not reply.succeeded:
         return None
     unfinished = [
-        Unfinished(item, place, kv.key, kv.create_revision)
+        Unfinished(item, place, kv.key)
         for (item, place), found in zip(places, reply.replies, strict=True)
         for kv in all_of(found)
         if kv.key.endswith(f"/{item.id}".encode())

@@ -103,6 +103,11 @@ class HeldItem:
         """Whether it was stopped, and no work is running any more."""
         return self.is_stopping and self._task is None
 
+    @property
+    def is_caller(self) -> bool:
+        """Whether the running code was called by this item's work."""
+        return put_observer.get() == self._note_put
+
     def follow(self, kv: KeyValue) -> None:
         """Take the item's current key, and restart the work if somebody else has changed it."""
         earlier = self._kv

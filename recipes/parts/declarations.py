@@ -17,7 +17,6 @@ and a renewal every 20 s.
 import asyncio
 import hashlib
 import logging
-import time
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from enum import StrEnum
@@ -30,12 +29,12 @@ from coord.client import ops
 from coord.client.capabilities import implements
 from coord.client.concurrency.tasks import first_of
 from coord.client.retrying import is_closed
-from coord.client.session import Session
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.process import forks as process
 from coord.protocol.folders import DECLARATIONS
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import LeaseKeepAliveReply, Txn, TxnOp
+from coord.recipes.parts.closing import before_close
 from coord.recipes.parts.expiry import LeaseMaker
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, SessionStore, only
 from coord.recipes.parts.liveness import liveness_session
@@ -131,16 +130,32 @@ class Declaration:
 
     async def refresh(self) -> None:
         """Store the declaration if that is due. Except once a day, this returns immediately."""
-        if time.monotonic() < self._due_s or not implements(self._client, _Store):
+        loop = asyncio.get_running_loop()
+        if loop.time() < self._due_s or not implements(self._client, _Store):
             return
-        self._due_s = time.monotonic() + OUTAGE_PAUSE_S
+        self._due_s = loop.time() + OUTAGE_PAUSE_S
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 await self._store_details(self._client)
             pause_s = RENEWAL_S
         except (CoordError, TimeoutError) as error:
             pause_s = self._pause_after(error)
-        self._due_s = time.monotonic() + pause_s
+        self._due_s = loop.time() + pause_s
+
+    @contextmanager
+    def refreshing(self) -> Iterator[None]:
+        """Call `refresh` whenever it is due during the block, which may wait for weeks."""
+
+        async def refresh_when_due() -> None:
+            while implements(self._client, _Store):
+                await asyncio.sleep(self._due_s - asyncio.get_running_loop().time())
+                await self.refresh()
+
+        task = asyncio.create_task(refresh_when_due(), name="declaration")
+        try:
+            yield
+        finally:
+            task.cancel()  # not awaited: a cancellation there would drop what the block has claimed
 
     def supersede(self) -> None:
         """Delete the declaration when the block ends, unless other programs run with it."""
@@ -194,7 +209,7 @@ class Declaration:
             lease = await self._store_details(client)
         async with liveness_session(client, RUNNING_TTL_S * 1000) as session:
             self._running_key = self._folder + _RUNNING + b"%x" % session.lease
-            with self._ending_before_close(session):
+            with before_close(session, self._end_briefly):
                 while not session.lost.is_set():
                     self._has_joined.clear()
                     await client.txn(success=self._start_steps(lease, session))
@@ -211,21 +226,9 @@ class Declaration:
             ops.put(self._running_key, lease=session.lease),
         ]
 
-    @contextmanager
-    def _ending_before_close(self, session: KeptLease) -> Iterator[None]:
-        """Record a normal end if the client is closed first, as it is when a program exits."""
-
-        async def end() -> None:
-            async with self._briefly():
-                await self._record_end()
-
-        if isinstance(session, Session):
-            session._before_close = end
-        try:
-            yield
-        finally:
-            if isinstance(session, Session):
-                session._before_close = None
+    async def _end_briefly(self) -> None:
+        async with self._briefly():
+            await self._record_end()
 
     @asynccontextmanager
     async def _briefly(self) -> AsyncIterator[None]:

@@ -15,8 +15,6 @@ read, so no process overwrites a concurrent change.
 
 import asyncio
 import logging
-from collections.abc import Iterator
-from contextlib import contextmanager
 from types import TracebackType
 from typing import Protocol, Self, cast
 
@@ -28,11 +26,11 @@ from coord.client import ops
 from coord.client.concurrency.tasks import first_of, first_result
 from coord.client.ops import Text
 from coord.client.retrying import RETRY_S, pause_before_retry
-from coord.client.session import Session
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import LeaseTimeToLiveReply
 from coord.recipes.errors import SessionLost, session_ends
+from coord.recipes.parts.closing import before_close
 from coord.recipes.parts.declarations import Declaration
 from coord.recipes.parts.interfaces import KeptLease, SessionStore, only
 from coord.recipes.parts.waits import until_changed, while_kept
@@ -121,7 +119,7 @@ class Registration(Presence):
     async def _keep(self, session: KeptLease) -> None:
         self._session = session
         try:
-            with self._leaving_before_close(session):
+            with before_close(session, self._leave_if_shared):
                 await while_kept(session, self._maintain(session))
         except asyncio.CancelledError:
             self._here.clear()
@@ -134,21 +132,9 @@ class Registration(Presence):
                 log.warning("the health check of %r has no effect: %s", self.key, error)
             await super()._keep(session)  # which only needs the permission to write
 
-    @contextmanager
-    def _leaving_before_close(self, session: KeptLease) -> Iterator[None]:
-        """Hand the key over even if the client is closed first, as it is when a program exits."""
-
-        async def leave() -> None:
-            if self._is_shared:
-                await self._leave()
-
-        if isinstance(session, Session):
-            session._before_close = leave
-        try:
-            yield
-        finally:
-            if isinstance(session, Session):
-                session._before_close = None
+    async def _leave_if_shared(self) -> None:
+        if self._is_shared:
+            await self._leave()
 
     async def _maintain(self, session: KeptLease) -> None:
         late_lease = None

@@ -7,6 +7,7 @@ import signal
 import threading
 import time
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ import pytest
 from coord import aio, ops
 from coord.client.blocking import Client
 from coord.client.config.settings import Settings
+from coord.errors import Unavailable
 from coord.recipes import Partitioner, Share, blocking
 from coord.recipes.division import Division
 from coord.recipes.partitions.keys import Failure
@@ -229,13 +231,17 @@ def test_the_record_of_a_failure_is_stored_as_before() -> None:
 
 
 @pytest.fixture
-def client() -> Iterator[Client]:
+def settings() -> Settings:
     node = InstantNode(lambda: time.monotonic() * 1000.0)
-    settings = Settings(
+    return Settings(
         endpoints=("tcp://node:1",),
         make_dialer=lambda: InstantDialer({"tcp://node:1": node}),
         draw=random.Random(7).randint,
     )
+
+
+@pytest.fixture
+def client(settings: Settings) -> Iterator[Client]:
     with Client(lambda: aio.Client(settings)) as made:
         yield made
 
@@ -286,3 +292,44 @@ def test_after_ctrl_c_a_blocking_member_waits_for_its_threads(client: Client) ->
         signal.signal(signal.SIGINT, handler)
     assert was_held == [True]
     assert client.get("p/claims/", prefix=True).count == 0
+
+
+def test_closing_the_client_keeps_claims_and_locks_until_the_threads_return(
+    settings: Settings, client: Client
+) -> None:
+    closing = Client(lambda: aio.Client(settings))
+    part = blocking.Partitioner(closing, "p/", "a")
+    has_started = threading.Event()
+    was_held: list[bool] = []
+
+    def work(share: Share) -> None:
+        with closing.lock("lock") as hold:
+            has_started.set()
+            share.cancelled.wait(TIMEOUT_S)
+            was_held.append(client.txn([share.guard(), hold.guard()]).succeeded)
+
+    part.add("i")
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(part.run, work)
+        assert has_started.wait(TIMEOUT_S)
+        closing.close()
+        assert was_held == [True]
+        with pytest.raises(Unavailable, match="closed"):
+            running.result(TIMEOUT_S)
+    assert client.get("p/claims/", prefix=True).count == 0
+
+
+def test_work_that_closes_the_client_leaves_its_claim_to_expire(
+    settings: Settings, client: Client
+) -> None:
+    closing = Client(lambda: aio.Client(settings))
+    was_held: queue.Queue[bool] = queue.Queue()
+
+    def work(share: Share) -> None:
+        closing.close()
+        was_held.put(client.txn([share.guard()]).succeeded)
+
+    client.put("p/items/i")
+    with pytest.raises(Unavailable, match="closed"):
+        blocking.Partitioner(closing, "p/", "a").run(work)
+    assert was_held.get(timeout=TIMEOUT_S)

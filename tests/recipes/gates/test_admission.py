@@ -205,22 +205,19 @@ async def test_several_awaited_items_run_together_and_all_must_succeed(kind: str
 
 @either_gate
 @in_loop
-async def test_only_at_its_own_gate_may_the_holder_collect_more_items(kind: str) -> None:
-    queue, _, holder, other = await deployment(kind, names="drop backup")
-    (backup,) = await holder.take()
-    waiting = asyncio.create_task(other.take())
+async def test_a_consumer_with_a_pool_does_not_overtake_the_item_that_it_holds(kind: str) -> None:
+    _, _, pool, _ = await deployment(kind, names="drop backup")
+    (backup,) = await pool.take()
+    assert await pool.try_take() == []
+    taking = asyncio.create_task(pool.take())
     await settle(100)
-    assert bodies(await holder.try_take()) == (["drop"] if kind == "own" else [])
-    if kind == "own":
-        collecting = asyncio.create_task(holder.take())
-        await settle(100)
-        await queue.put("late", name="late")
-        assert bodies(await asyncio.wait_for(collecting, 5)) == ["late"]
-    await queue.put("last", name="last")
-    await holder.bury(backup, "disk full")
-    assert (await holder.try_take(), waiting.done()) == ([], False)
-    waiting.cancel()
-    await asyncio.wait([waiting])
+    await pool.fail(backup, "disk full")
+    (backup,) = await asyncio.wait_for(taking, 5)
+    taking = asyncio.create_task(pool.take())
+    await settle(100)
+    assert (backup.name, taking.done()) == ("backup", False)
+    await pool.complete(backup)
+    assert bodies(await asyncio.wait_for(taking, 5)) == ["drop"]
 
 
 @either_gate

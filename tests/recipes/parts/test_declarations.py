@@ -7,9 +7,12 @@ import pytest
 from coord.errors import ErrorCode, error_from
 from coord.protocol.folders import DECLARATIONS
 from coord.protocol.requests import LeaseList
+from coord.recipes import Consumer, Queue
 from coord.recipes.parts import declarations
 from coord.recipes.parts.declarations import Declaration, RecipeKind, read_declarations
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
+from simulation.cluster.virtual_loop import pause
+from tests.virtual_time import on_virtual_clock
 
 
 def _member(cluster: LocalCluster, details: bytes = b"") -> Declaration:
@@ -105,3 +108,17 @@ async def test_without_permission_nothing_is_raised_or_left_behind() -> None:
     async with declaration:
         assert await _states(cluster) == []
     assert _count_leases(cluster) == 0
+
+
+@on_virtual_clock
+async def test_a_consumer_stays_declared_during_one_long_wait() -> None:
+    cluster = LocalCluster()
+    client = cluster.client()
+    async with client.session() as session:
+        taking = asyncio.create_task(Consumer(Queue(client, "logs/"), session, "a").take())
+        for _ in range(2 * declarations.KEPT_S // declarations.RENEWAL_S):
+            await pause(declarations.RENEWAL_S + 1)
+            cluster.advance(by=declarations.RENEWAL_S)
+        assert len(await _states(cluster)) == 1
+        await Queue(client, "logs/").put("late")
+        assert [item.body for item in await taking] == [b"late"]
