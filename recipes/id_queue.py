@@ -7,6 +7,9 @@ Cost: as for the queue. Replacing, finding and removing take one or two more rou
 Keys in addition to the queue's: name/NAME/ID. A value consists of the name and the body.
 """
 
+from collections.abc import Sequence
+from contextlib import suppress
+
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse
@@ -14,6 +17,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, PutReply, TxnOp
 from coord.recipes.errors import AlreadyQueued
 from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import read_each
 from coord.recipes.queue import FIRST, Claimed, Queue
 
 NAME_BYTES_MAX = 1000
@@ -108,12 +112,8 @@ class IdQueue(Queue):
 
     def unpacked(self, item: Claimed) -> Claimed:
         """Convert a claimed item from its stored form to the form that the consumer receives."""
-        end = _LENGTH_BYTES + int.from_bytes(item.body[:_LENGTH_BYTES])
-        try:
-            name = item.body[_LENGTH_BYTES:end].decode()
-        except UnicodeDecodeError:
-            return item  # not put by an ID queue
-        return Claimed(item.id, item.key, item.body[end:], item.token, item.attempt, name)
+        name, body = _unpacked(item.body)
+        return Claimed(item.id, item.key, body, item.token, item.attempt, name)
 
     def completing(self, item: Claimed) -> list[TxnOp]:
         """Return the additional operations for the completion of an item, which free its name."""
@@ -128,11 +128,50 @@ class IdQueue(Queue):
         return (await self.client.txn(compare=[same], success=[ops.put(key, value)])).succeeded
 
     def _index(self, name: str) -> bytes:
-        if not name or "/" in name or len(name.encode()) > NAME_BYTES_MAX:
+        if not _is_name(name):
             raise Misuse(
                 f"item name {name[:80]!r} must have 1 to {NAME_BYTES_MAX} bytes and no slash"
             )
         return self.prefix + b"name/" + name.encode() + b"/"
+
+
+class AnyQueue(IdQueue):
+    """A queue that may or may not be an ID queue, for commands that know only its prefix.
+
+    A plain body can look like a name and a body. So claimed items keep their stored value, and
+    `read_items` separates a name only if its key exists.
+    """
+
+    def unpacked(self, item: Claimed) -> Claimed:
+        """Return the item with its stored value."""
+        return item
+
+    async def read_items(self, values: Sequence[tuple[str, bytes]]) -> list[tuple[str, bytes]]:
+        """Return the name ("" if none) and the body for each pair of an ID and a stored value."""
+        parts = [_unpacked(value) for _, value in values]
+        reads = {
+            place: ops.get(self._index(name) + values[place][0].encode(), count_only=True)
+            for place, (name, _) in enumerate(parts)
+            if name
+        }
+        replies = await read_each(self.client, list(reads.values()))
+        for place, reply in zip(reads, replies, strict=True):
+            if not reply.count:
+                parts[place] = ("", values[place][1])
+        return parts
+
+
+def _is_name(name: str) -> bool:
+    return bool(name) and "/" not in name and len(name.encode()) <= NAME_BYTES_MAX
+
+
+def _unpacked(value: bytes) -> tuple[str, bytes]:
+    """Return the name and the body. A value from `coord items put` is only a body."""
+    end = _LENGTH_BYTES + int.from_bytes(value[:_LENGTH_BYTES])
+    with suppress(UnicodeDecodeError):
+        if end <= len(value) and _is_name(name := value[_LENGTH_BYTES:end].decode()):
+            return name, value[end:]
+    return "", value
 
 
 def _packed(name: str, body: bytes) -> bytes:

@@ -8,7 +8,7 @@ from coord.errors import Misuse
 from coord.recipes.consumer import Consumer
 from coord.recipes.errors import AlreadyQueued
 from coord.recipes.id_queue import IdQueue
-from coord.recipes.queue import QueueSettings
+from coord.recipes.queue import Queue, QueueSettings
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 
 pytestmark = pytest.mark.quick
@@ -121,4 +121,19 @@ async def test_an_item_written_directly_to_the_store_is_delivered_unchanged() ->
         consumer = Consumer(IdQueue(client, "q/"), session, "w")
         (item,) = await consumer.take()
         assert (item.name, item.body) == ("", b"\x00\x01\xff no name")
+        await consumer.complete(item)
+
+
+@pytest.mark.parametrize(
+    "body",
+    [b"extra", pytest.param(b"x" * 40_000, id="long"), b"\0\0abc", b"\0\3a/bc", b"\0\11short"],
+)
+@in_loop
+async def test_an_item_that_was_put_without_a_name_keeps_its_body(body: bytes) -> None:
+    client = LocalCluster().client()
+    await Queue(client, "q/").put(body)
+    async with client.session() as session:
+        consumer = Consumer(IdQueue(client, "q/"), session, "a")
+        (item,) = await consumer.take()
+        assert (item.name, item.body) == ("", body)
         await consumer.complete(item)

@@ -17,7 +17,8 @@ from coord.errors import CoordError
 from coord.process.exit_codes import ExitCode
 from coord.recipes.consumer import Consumer
 from coord.recipes.errors import SessionLost, StaleClaim
-from coord.recipes.parts.interfaces import KeptLease, KeyStore
+from coord.recipes.id_queue import AnyQueue
+from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.waits import until_gone, while_kept
 from coord.recipes.queue import Claimed
 
@@ -43,7 +44,7 @@ class Wanted:
 class ItemConsumer:
     """One run of `coord items take`."""
 
-    client: KeyStore
+    queue: AnyQueue
     session: KeptLease
     consumer: Consumer
     stage: Stage
@@ -92,7 +93,11 @@ class ItemConsumer:
                     claimed_items = await self.consumer.take()
             except TimeoutError:
                 return None
-        return claimed_items[0] if claimed_items else None
+        if not claimed_items:
+            return None
+        (item,) = claimed_items
+        ((name, body),) = await self.queue.read_items([(item.id, item.body)])
+        return Claimed(item.id, item.key, body, item.token, item.attempt, name)
 
     async def _treat(self, item: Claimed, command: Sequence[str]) -> bool:
         """Process an item; return whether to continue with the next one."""
@@ -143,7 +148,7 @@ class ItemConsumer:
     async def _ended_claim(self, item: Claimed) -> None:
         with suppress(SessionLost):
             await while_kept(
-                self.session, until_gone(self.client, item.key, item.token, item.token)
+                self.session, until_gone(self.queue.client, item.key, item.token, item.token)
             )
 
     async def _hand_back(self) -> None:

@@ -25,7 +25,7 @@ from coord.cli.recipes.queue_consumer import ItemConsumer, Wanted
 from coord.client import ops
 from coord.process.text_files import read_input_lines
 from coord.recipes.consumer import Consumer
-from coord.recipes.id_queue import IdQueue
+from coord.recipes.id_queue import AnyQueue, IdQueue
 from coord.recipes.parts.interfaces import KeyStore, SessionStore
 from coord.recipes.queue import Claimed, Queue, QueueSettings
 from coord.recipes.queue_status import COMMAND_PREFIX
@@ -194,11 +194,11 @@ def take(
 
     async def work() -> int:
         async with connection as client, client.session(ttl=ttl_ms / 1000) as session:
-            queue = Queue(client, start, QueueSettings(attempts))
+            queue = AnyQueue(client, start, QueueSettings(attempts))
             consumer = Consumer(queue, session, f"command-{session.lease:x}", queue.gate)
 
             report = functools.partial(_print_item, form)
-            return await ItemConsumer(client, session, consumer, stage, report).run(wanted)
+            return await ItemConsumer(queue, session, consumer, stage, report).run(wanted)
 
     return asyncio.run(stage.run(work()))
 
@@ -237,16 +237,18 @@ async def items(
     if name is None:
         await _print_counts(client, prefix, form)
         return
-    queue = Queue(client, folder(prefix, name))
+    queue = AnyQueue(client, folder(prefix, name))
     item_rows = []
     is_cut = False
     for place in places or ("ready", "held"):
         start = queue.prefix + f"{place}/".encode()
         reply = await client.get(start, prefix=True, limit=limit)
         is_cut |= reply.more
-        for kv in reply.kvs:
+        values = [(readable(kv.key.rpartition(b"/")[2]), kv.value) for kv in reply.kvs]
+        bodies = [body for _, body in await queue.read_items(values)]
+        for kv, body in zip(reply.kvs, bodies, strict=True):
             holder, _, item = kv.key.removeprefix(start).rpartition(b"/")
-            item_rows.append((place, readable(item), readable(holder), kv.claims, kv.value))
+            item_rows.append((place, readable(item), readable(holder), kv.claims, body))
 
     def to_json() -> object:
         fields = ("place", "id", "by", "attempts")
@@ -309,7 +311,7 @@ async def discard(client: SessionStore, form: Format, name: str, item: str, pref
 def _print_dead_item(form: Format, name: str, item: str, outcome: str, *, was_dead: bool) -> None:
     if not was_dead:
         raise click.ClickException(
-            f"{name} has no dead item {item}; list them with `coord items list --place dead`"
+            f"{name} has no dead item {item}; list them with `coord items list {name} --place dead`"
         )
     print_result(form, {"queue": name, "id": item, "outcome": outcome}, f"{outcome} {item}")
 

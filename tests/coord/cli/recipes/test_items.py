@@ -75,7 +75,7 @@ def test_taking_from_an_empty_queue_without_waiting_is_unavailable(
 ) -> None:
     result = coord_command("items", "take", "mail", *words)
     assert (result.exit_code, result.stdout, result.stderr) == (4, "", "coord: nothing to take\n")
-    assert coord_command.cluster.store.lease_count == 0
+    assert coord_command.cluster.store.lease_count == 1  # that of the declaration
 
 
 def test_a_queue_can_be_drained(coord_command: Any) -> None:
@@ -88,8 +88,8 @@ def test_termination_while_waiting_leaves_nothing_behind(coord_command: Any) -> 
     coord_command.is_ended = True
     result = coord_command("items", "take", "mail")
     assert result.exit_code == 143
-    assert coord_command.cluster.store.lease_count == 0
-    assert coord_command.cluster.store.key_count == 0
+    assert coord_command.cluster.store.lease_count == 1  # that of the declaration
+    assert coord_command.cluster.store.read(ops.get("queues/", prefix=True)).count == 0
 
 
 def test_a_command_gets_the_item_on_stdin_and_completes_it(
@@ -261,3 +261,13 @@ def test_a_list_that_is_cut_says_so(coord_command: Any) -> None:
     _put(coord_command, "one", "two")
     assert "raise --limit" in coord_command("items", "list", "mail", "--limit", "1").stderr
     assert not coord_command("items", "list", "mail", "--limit", "2").stderr
+
+
+def test_a_named_item_has_its_own_body_and_frees_its_name(coord_command: Any) -> None:
+    stored = "\0\4dumpcopy it"
+    named, _ = _put(coord_command, stored, stored)  # the second only looks like a named item
+    coord_command.cluster.write(ops.put(f"queues/mail/name/dump/{named}"))
+    listed = coord_command("items", "list", "mail").stdout.splitlines()
+    assert [line.partition(" - ")[2] for line in listed] == ["copy it", stored]
+    assert coord_command("items", "take", "mail", "--count", "2").stdout == f"copy it\n{stored}\n"
+    assert _keys(coord_command, "name") == []
