@@ -20,9 +20,9 @@ from coord.client import ops
 from coord.client.concurrency.callbacks import check_callback
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, error_from
-from coord.process.user import this_person
 from coord.protocol.model import Event, KeyValue
 from coord.recipes.mirror import read_all
+from coord.recipes.parts.author import find_author
 from coord.recipes.parts.declarations import Declaration, RecipeKind
 from coord.recipes.parts.decoding import encoded
 from coord.recipes.parts.interfaces import KeyStore, SessionStore
@@ -155,7 +155,8 @@ class Registry:
         if duration_ms is not None and duration_ms <= 0:
             raise Misuse(f"duration must be more than 0, got {duration!r}")
         drains = self._drains(service)
-        return await drains.add(address, duration_ms, by=this_person(), reason=reason, force=force)
+        by = await find_author(self._client)
+        return await drains.add(address, duration_ms, by=by, reason=reason, force=force)
 
     async def undrain(self, service: str, address: str) -> bool:
         """Let a drained instance get calls again, and return whether it was drained."""

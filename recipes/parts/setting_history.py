@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
-from coord.process.user import this_person
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp
+from coord.recipes.parts.author import find_author
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import ask
@@ -139,7 +139,8 @@ class SettingHistory:
         """Write a value unless the key has changed since `revision`; return 0 if it has."""
         last = edits[-1] if edits else Edit(0)
         edit = _create_edit(last.number + 1, value, 0 if value is None else last.version + 1)
-        edit = replace(edit, by=by or await self._find_author(), unix_ms=time.time_ns() // 10**6)
+        author = by or await find_author(self._client)
+        edit = replace(edit, by=author, unix_ms=time.time_ns() // 10**6)
         unrecorded = [last, edit] if edits and not last.by else [edit]
         steps: list[TxnOp] = [ops.delete(self._key) if value is None else ops.put(self._key, value)]
         steps += [
@@ -150,10 +151,6 @@ class SettingHistory:
             steps.append(ops.delete(self._prefix, range_end=oldest_kept))
         reply = await self._client.txn([ops.modified(self._key, "==", revision)], steps)
         return reply.revision if reply.succeeded else 0
-
-    async def _find_author(self) -> str:
-        whoami = getattr(self._client, "whoami", None)
-        return (await whoami() if whoami else "") or this_person()
 
     def _key_of(self, number: int) -> bytes:
         return self._prefix + b"%010d" % number

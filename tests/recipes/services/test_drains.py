@@ -119,3 +119,14 @@ async def test_a_drain_that_cannot_work_is_refused(address, options, error, text
         with pytest.raises(error, match=text):
             await registry.drain("search", address, **options)
         assert await registry.lookup("search") == (A, B)
+
+
+@in_loop
+async def test_a_drain_names_the_user_who_has_logged_in():
+    class LoggedIn(LocalClient):
+        async def whoami(self):
+            return "ann"
+
+    registry = Registry(LoggedIn(LocalCluster()))
+    async with registry.register("search", A):
+        assert (await registry.drain("search", A.address, force=True)).by == "ann"
