@@ -232,12 +232,13 @@ def restore(
 
     The history is compacted, and the revision jumps to a number from the clock. This is higher than
     any earlier revision, even after previous restores. Running programs detect this and reread
-    their keys. FILE can be a pipe, or - for standard input.
+    their keys. If you change the --cluster-token or the names in --initial-cluster, they refuse the
+    new cluster, and you must restart them. FILE can be a pipe, or - for standard input.
 
     \b
     Example, for the first of three members:
         coord snapshot restore backup.snap --name n1 --data-dir /var/lib/coord-2/n1 \\
-            --cluster-token after-the-fire --initial-cluster \\
+            --initial-cluster \\
             n1=tcp://127.0.0.1:7411,n2=tcp://127.0.0.1:7421,n3=tcp://127.0.0.1:7431
 
     \b
