@@ -72,6 +72,7 @@ class Declared:
         kind, prefix, details: as passed to `Declaration`.
         running: the number of programs that run with this declaration.
         has_ended: all of them have stopped, and the last one ended normally.
+        revision: grows whenever such a program starts, and daily while one runs.
     """
 
     kind: RecipeKind
@@ -79,6 +80,7 @@ class Declared:
     details: bytes
     running: int
     has_ended: bool
+    revision: int
 
 
 class _Store(SessionStore, LeaseMaker, Protocol):
@@ -292,20 +294,21 @@ async def read_declarations(client: KeyStore, prefix: bytes) -> list[Declared]:
 
 def decode_declarations(kvs: Iterable[KeyValue]) -> list[Declared]:
     """Return the declarations in keys under `DECLARATIONS`. Unknown keys and kinds are skipped."""
-    folders: dict[tuple[bytes, bytes, bytes], dict[bytes, bytes]] = {}
+    folders: dict[tuple[bytes, bytes, bytes], dict[bytes, KeyValue]] = {}
     for kv in kvs:
         match kv.key.removeprefix(DECLARATIONS).rsplit(b"\0", 3):
             case [prefix, kind, digest, name]:
-                folders.setdefault((prefix, kind, digest), {})[name] = kv.value
+                folders.setdefault((prefix, kind, digest), {})[name] = kv
     kinds = {kind.encode(): kind for kind in RecipeKind}
     return [
         Declared(
             kinds[kind],
             prefix,
-            details=values[_DETAILS],
-            running=sum(name.startswith(_RUNNING) for name in values),
-            has_ended=_UNENDED not in values,
+            details=folder[_DETAILS].value,
+            running=sum(name.startswith(_RUNNING) for name in folder),
+            has_ended=_UNENDED not in folder,
+            revision=folder[_DETAILS].mod_revision,
         )
-        for (prefix, kind, _), values in folders.items()
-        if kind in kinds and _DETAILS in values
+        for (prefix, kind, _), folder in folders.items()
+        if kind in kinds and _DETAILS in folder
     ]

@@ -36,6 +36,9 @@ from coord.workers.overview.values import Overview
 
 NAMES_LISTED = 3
 DRAIN_FORGOTTEN_MS = DAY_MS
+# No code runs after such a SIGTERM. coord installs no handler, because a Python handler would keep
+# a program alive while its main thread is in a long C call, and would replace those of C libraries.
+DIED = "crashed, was killed, or got SIGTERM without a handler"
 
 
 async def find_recipe_findings(job_space: JobSpace, overview: Overview) -> list[Finding]:
@@ -128,11 +131,10 @@ async def _check_partitioners(client: KeyStore, recipes: DeclaredRecipes) -> lis
         subject = Subject("partitioner", key_text(prefix))
         # While there are members, an item is unheld only for the moment in which it moves.
         if items.count and not members.count and not _have_ended(declarations):
-            text = (
-                f"nobody holds its {_counted(items.count, 'item')}, and its last member did not "
-                "end normally"
-            )
-            findings.append(warning(subject, text, remedy=("start a member",)).named("unheld"))
+            text = f"nobody holds its {_counted(items.count, 'item')}: its last member {DIED}"
+            remedy: Remedy = ("start a member", *_if_intended(subject))
+            finding = warning(subject, text, remedy=remedy)
+            findings.append(finding.named("unheld", _last_start(declarations)))
         if errors.count:
             folder = prefix + ERRORS + b"/"
             detail = "; ".join(
@@ -181,13 +183,14 @@ def _check_availability(
         if statuses:
             why = "all its instances are drained"
         elif not _have_ended(instances):
-            why = "its last instance did not end normally"
+            why = f"its last instance {DIED}"
         elif callers:
             why = f"{_counted(callers, 'running program')} would call it"
         else:
             return
-        remedy = () if statuses else ("start an instance",)
-        yield warning(subject, f"has no usable instance: {why}", remedy=remedy).named("unavailable")
+        remedy = () if statuses else ("start an instance", *_if_intended(subject))
+        finding = warning(subject, f"has no usable instance: {why}", remedy=remedy)
+        yield finding.named("unavailable", _last_start(instances))
     elif len(unhealthy) == len(undrained):
         text = "the health checks of all its instances fail, so all of them still get calls"
         yield warning(subject, text).named("unhealthy")
@@ -232,6 +235,17 @@ def _list_addresses(statuses: Sequence[InstanceStatus]) -> str:
 
 def _have_ended(declarations: Sequence[Declared]) -> bool:
     return all(declared.has_ended for declared in declarations)
+
+
+def _last_start(declarations: Sequence[Declared]) -> int:
+    """Return an extent that grows at a restart, so an acknowledgement hides no later outage."""
+    return max((declared.revision for declared in declarations), default=0)
+
+
+def _if_intended(subject: Subject) -> Remedy:
+    """Return the command that silences a finding until its declarations expire."""
+    command = f"coord acknowledge --for 7d {subject.kind} {shlex.quote(subject.name)}"
+    return (f"if that is intended: {command}",)
 
 
 def _count(prefix: bytes) -> Range:

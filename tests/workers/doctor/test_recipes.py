@@ -22,6 +22,7 @@ from coord.recipes.services.records import Marks, Unhealthy, with_marks
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.alerts.check import run_check
 from coord.workers.doctor import declared_recipes
+from coord.workers.doctor.acknowledgements import is_within
 from coord.workers.doctor.problems import ProblemStore
 from coord.workers.doctor.recipe_findings import DRAIN_FORGOTTEN_MS, find_recipe_findings
 from coord.workers.jobs.store import JobStore
@@ -116,6 +117,8 @@ async def test_failing_items_and_the_items_of_killed_members_are_reported(is_kil
     if is_killed:
         await site.kill_all()
         assert await site.problems() == ["partitioner logs/ unheld"]
+        (finding,) = await site.findings()
+        assert finding.remedy[-1].endswith("coord acknowledge --for 7d partitioner logs/")
     running.cancel()
     await asyncio.wait([running])
     assert await site.problems() == []
@@ -299,3 +302,17 @@ async def test_the_cost_does_not_grow_with_the_items() -> None:
     assert [finding.summary.count("10,000") for finding in findings] == [1, 1]
     assert client.requests <= 25
     assert client.keys <= 1_050
+
+
+@pytest.mark.parametrize("kind", [RecipeKind.INSTANCE, RecipeKind.PARTITIONER])
+@in_loop
+async def test_an_acknowledged_outage_does_not_cover_the_next_one(kind: RecipeKind) -> None:
+    site = Site()
+    await site.client.put("logs/items/machine")
+    extents = []
+    for _ in range(2):
+        async with Declaration(site.client, kind, b"logs/"):
+            await site.kill_all()
+            (finding,) = await site.findings()
+            extents.append(finding.extent)
+    assert not is_within(extents[1], extents[0])
