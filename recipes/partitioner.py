@@ -100,7 +100,7 @@ class Partitioner:
         )
         self._has_changed = asyncio.Event()
         self._must_stop = asyncio.Event()
-        self._is_client_closing = False
+        self._was_interrupted_by_close = False
         self._has_left = asyncio.Event()
         self._has_left.set()
 
@@ -160,7 +160,7 @@ class Partitioner:
         try:
             async with self._declaration:
                 await first_of(self._must_stop.wait(), self._until_stopped(call))
-            if self._is_client_closing:
+            if self._was_interrupted_by_close:
                 raise error_from(ErrorCode.STOPPING, "the client was closed")
         except _WorkFailed as failed:
             raise failed.error from None
@@ -196,9 +196,10 @@ class Partitioner:
         assert isinstance(session, Session)
         # Work that closes the client would wait for itself.
         if not any(held.is_caller for held in self._held.values()):
-            self._is_client_closing = not self._must_stop.is_set()
+            # At the program's exit, stuck threads end anyway, and an error would only be printed.
+            is_exiting = not threading.main_thread().is_alive()
+            self._was_interrupted_by_close = not (is_exiting or self._must_stop.is_set())
             self.stop()
-            is_exiting = not threading.main_thread().is_alive()  # the exit ends stuck threads
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._until_left(), STUCK_S if is_exiting else None)
         session.suspend()

@@ -176,7 +176,8 @@ class Admission:
             if each.place == "dead":
                 reason = "which is dead. Revive or discard it; `coord doctor` prints the commands"
             elif left_s <= 0:
-                reason = f"which is still held as {each.key.decode(errors='replace')}"
+                key = each.key.decode(errors="replace")
+                reason = f"which is still held as {key}, and must be completed first"
             else:
                 continue
             self._report(logging.WARNING, f"its gate waits for item {each.item.item}, {reason}")

@@ -236,7 +236,9 @@ async def test_the_item_a_queue_waited_for_is_taken_before_the_rest_and_keeps_it
         await settle()
         assert not taking.done()
         await client.put("q/ready/condition", "the condition")
-        assert [(item.id, item.body) for item in await taking] == [("condition", b"the condition")]
+        (first,) = await taking
+        assert (first.id, first.body) == ("condition", b"the condition")
+        await consumer.complete(first)
         assert [item.body for item in await consumer.take(3)] == [b"a", b"b"]
 
 

@@ -35,7 +35,8 @@ async def test_a_consumer_at_an_open_gate_takes_the_named_item_first() -> None:
             for name in ("rows", "schema"):
                 await queue.put("", name=name)
             assert await Gate(client, f"gates/{way}", awaited).passed()
-            take = getattr(
-                Consumer(queue, session, "c", Gate(client, f"gates/{way}", awaited)), way
-            )
-            assert [(await take())[0].name for _ in range(2)] == ["schema", "rows"]
+            consumer = Consumer(queue, session, "c", Gate(client, f"gates/{way}", awaited))
+            for name in ("schema", "rows"):
+                (item,) = await getattr(consumer, way)()
+                assert item.name == name
+                await consumer.complete(item)
