@@ -246,7 +246,7 @@ async def _read_retrying(
 
 def _with_blocked_work(backlog: Backlog, report: BlockedWork, examined: int) -> Backlog:
     """Add the work that waits for failing jobs, and the ways to end that wait."""
-    scope = f"coord has examined {examined} of them" if examined < backlog.count else ""
+    scope = f"this check has examined {examined} of them" if examined < backlog.count else ""
     return evolve(
         backlog,
         why="; ".join(filter(None, (backlog.why, scope, report.describe()))),
