@@ -60,15 +60,18 @@ lazy from coord.workers.functions.name_conflicts import explain_name_conflict
 lazy from coord.workers.functions.published import with_declaration
 lazy from coord.workers.jobs.calls.result_references import named_results
 lazy from coord.workers.jobs.fields.encoded import SEAL
+lazy from coord.workers.jobs.fields.stage_note import StageNote
 lazy from coord.workers.jobs.fields.type_notes import (
     has_sent_objects,
+    iter_class_names,
     notes_of,
     with_argument_notes,
     without_notes,
 )
 lazy from coord.workers.jobs.fleet.functions import Parameters
 lazy from coord.workers.jobs.lifecycle.durable import NEWEST_JOURNAL_FORMAT
-lazy from coord.workers.jobs.lifecycle.item_records import decode_record, outcome_of
+lazy from coord.workers.jobs.lifecycle.item_records import ItemRecord, decode_record, outcome_of
+lazy from coord.workers.values.note_writer import UNKNOWN, NoteWriter
 lazy from coord.workers.values.plain import to_checked_plain
 lazy from coord.workers.values.pydantic_types import validator_of
 
@@ -284,7 +287,7 @@ class Runnable:
         context = (flow or Context)(running, self._timer, self.hooks)
         context._codecs = self.codecs
         if (note := running.job._stage_note) is not None:
-            if note.doubt:
+            if note.doubt and not self._accepts_changed_classes(running, note, args):
                 raise NoRetry(
                     f"{note.doubt}. Check what has happened to it. To run it, use `coord job retry "
                     f"{running.id}`. To skip it, use `coord pipeline give-up {running.id}`"
@@ -300,12 +303,25 @@ class Runnable:
             positional_args.insert(0, context)
         return context, positional_args, named_args
 
+    def _accepts_changed_classes(
+        self, running: Running, note: StageNote, args: Mapping[str, object]
+    ) -> bool:
+        """Tell whether an item's old and new arguments both arrive with their own classes."""
+        if not note.changed_classes:
+            return False
+        old_args = self._decode_recorded_args(running, decode_record(note.previous))
+        values = [*self._signature.read_notes(stored).values() for stored in (old_args, args)]
+        root = NoteWriter().describe(values, UNKNOWN)
+        return set(note.changed_classes).issubset(iter_class_names(root))
+
+    def _decode_recorded_args(self, running: Running, record: ItemRecord) -> Mapping[str, object]:
+        stored = with_argument_notes(record.plain_args, record.arg_notes)
+        return self._make_codec(self.codecs, running).decoded(stored) if self.codecs else stored
+
     def _restore_previous(self, running: Running, encoded: bytes) -> PreviousItem:
         """Decode the last success of a job's item, with the types that the function declares."""
         record = decode_record(encoded)
-        stored: Mapping[str, object] = with_argument_notes(record.plain_args, record.arg_notes)
-        if self.codecs:
-            stored = self._make_codec(self.codecs, running).decoded(stored)
+        stored = self._decode_recorded_args(running, record)
         noted = self._signature.read_notes(stored)
         args = {
             name: noted[name] if name in noted else self._signature.typed(name, value)

@@ -7,7 +7,7 @@ from coord.workers.jobs.fields.type_notes import (
     NotedValue,
     TypeNode,
     canonical_order,
-    decode_note,
+    decode_root,
     encode_note,
     note_headers,
 )
@@ -30,7 +30,7 @@ def with_noted_arg(call: JobTemplate, name: str, value: NotedValue) -> JobTempla
 def join_results(results: Sequence[NotedValue]) -> NotedValue:
     """Return results as one list with one note."""
     plain = [result.plain for result in results]
-    nodes = [_root_of(result.note) for result in results]
+    nodes = [decode_root(result.note) for result in results]
     return NotedValue(plain, encode_note(TypeNode("list", nodes) if any(nodes) else None, plain))
 
 
@@ -39,7 +39,7 @@ class ItemNotes:
 
     def __init__(self, outcome: JobOutcome, items: object = None) -> None:
         """Read the note of an outcome; `items` is its result, unless that is stored in pages."""
-        root = _root_of(outcome._type_note)
+        root = decode_root(outcome._type_note)
         nodes = root.parts if root and isinstance(root.parts, list) else []
         indexes: Sequence[int] = range(len(nodes))
         if root and root.name in SETS:
@@ -49,8 +49,3 @@ class ItemNotes:
     def attach(self, index: int, item: object) -> NotedValue:
         """Return the item at an index, with its note."""
         return NotedValue(item, encode_note(self._nodes.get(index), item))
-
-
-def _root_of(note: str) -> TypeNode | None:
-    decoded = decode_note(note)
-    return decoded[1] if decoded else None

@@ -1,7 +1,10 @@
 """What the steward tells a job about its pipeline stage, in addition to its arguments."""
 
+from typing import Annotated
+
 import msgspec
 
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Rewritten
 
 
@@ -15,6 +18,8 @@ class StageNote(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         previous: the encoded `ItemRecord` of its item's last success; empty for a new item.
         doubt: why the job must not start until a person retries it; "" if it may start.
         refuses_key: whether the job must fail when it asks for an idempotency key.
+        changed_classes: the old and new classes, if only these differ from the last success. The
+            `doubt` does not apply if the function accepts them all, which only its worker can tell.
     """
 
     approvals: dict[str, str] = {}
@@ -23,6 +28,7 @@ class StageNote(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     previous: bytes = b""
     doubt: str = ""
     refuses_key: bool = False
+    changed_classes: Annotated[tuple[str, ...], Since(10, is_optional=True)] = ()
 
     def after_retry(self) -> StageNote:
         """Return the note for a dead job that a person retries, which settles its `doubt`."""

@@ -1,7 +1,7 @@
 """The form in which the arguments of items are compared. No I/O.
 
 Two values have the same canonical form exactly if they are equal, with three exceptions. NaN equals
-NaN. Classes do not count, so that a renamed class changes no item. Two times must also have the
+NaN. Classes do not count, because `comparison` checks them separately. Two times must also have the
 same offset, because a job can use their date or their clock time.
 
 The form is derived from a plain value and its type note, and is never stored. It therefore applies

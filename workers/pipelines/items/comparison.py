@@ -7,7 +7,10 @@
 | last succeeded with other arguments | runs as "changed", and can read that success |
 | may have had an effect that is not recorded | is "uncertain": it fails until a person retries it |
 
-Arguments are equal if they have the same `canonical_form`.
+Arguments are equal if they have the same `canonical_form`, and their type notes name no different
+classes. If only a class differs, the item is changed if its function accepts both classes.
+Otherwise the class may only have been renamed, so the item is uncertain. The steward does not know
+the function, so it lists such an item as changed, and the worker decides; see `StageNote`.
 
 An uncertain item cannot rely on its old idempotency key, because providers forget keys. If a person
 retries it with equal arguments, it still gets that key.
@@ -32,7 +35,7 @@ from coord.workers.jobs.calls.result_references import is_reference
 from coord.workers.jobs.fields.encoded import split_encoded
 from coord.workers.jobs.fields.stage_note import StageNote
 from coord.workers.jobs.fields.templates import filled
-from coord.workers.jobs.fields.type_notes import decode_note, notes_in_headers
+from coord.workers.jobs.fields.type_notes import decode_root, find_changed_classes, notes_in_headers
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.item_records import (
     VALUE_BYTES_MAX,
@@ -59,6 +62,7 @@ ItemKind = Literal["new", "changed", "uncertain", "vanished", "unchanged"]
 _FAILED = "an earlier job for it has failed or was cancelled, and may have had its effect"
 _OTHER_WORK = "a run with other parameters has processed it"
 _UNRECORDED = "an earlier run of this period may have processed it, but has no record of its items"
+_OTHER_CLASS = "only its class has changed, and its function does not accept all of: {:.200}"
 _NO_RESULT = f"its earlier result was not kept, because it is larger than {VALUE_BYTES_MAX} bytes"
 
 
@@ -163,8 +167,13 @@ class Comparison:
             return known.success
         old_keys = (failed.key for failed in known.failures if self._is_same_call(failed, call))
         new_key = hashlib.sha256(f"{self.seed}/{item}".encode(errors="replace")).hexdigest()[:32]
+        classes = set[str]()
+        if known.success and kind == "changed" and self._has_same_values(known.success, call):
+            classes = _find_classes(known.success.arg_notes, call)
+            why = _OTHER_CLASS.format(", ".join(sorted(classes)))
         return msgspec.structs.replace(
             note,
+            changed_classes=tuple(sorted(classes)),
             key=next(filter(None, old_keys), new_key),
             previous=encode_record(known.success) if known.success else b"",
             doubt=why and f"item {item!r:.100} did not run, because {why}",
@@ -200,6 +209,9 @@ class Comparison:
         return success.plain_args if success else None
 
     def _is_same_call(self, record: ItemRecord, call: JobTemplate) -> bool:
+        return self._has_same_values(record, call) and not _find_classes(record.arg_notes, call)
+
+    def _has_same_values(self, record: ItemRecord, call: JobTemplate) -> bool:
         recorded_args = record.plain_args
         before, encoded_before = split_encoded(recorded_args)
         after, encoded_after = split_encoded(call.args)
@@ -241,7 +253,8 @@ def compare_calls(
     for call in calls:
         if namesakes := unmatched.get(identify(call)):
             earlier = namesakes.pop()
-            is_same = _is_equal(content_of(earlier), "", content_of(call), "")
+            classes = _find_classes(notes_in_headers(earlier.headers), call)
+            is_same = not classes and _is_equal(content_of(earlier), "", content_of(call), "")
             kind: ItemKind = "unchanged" if is_same else "changed"
             yield ItemChange(item_of(call), kind, earlier.args, call.args)
         else:
@@ -250,11 +263,20 @@ def compare_calls(
         yield ItemChange(item_of(call), "vanished", call.args, None)
 
 
+def _find_classes(earlier_notes: Mapping[str, str], call: JobTemplate) -> set[str]:
+    """Return the classes in which a call differs from an earlier one with equal values."""
+    return {
+        *find_changed_classes(decode_root(earlier_notes[name]), decode_root(note))
+        for name, note in notes_in_headers(call.headers).items()
+        if earlier_notes.get(name, note) != note
+    }
+
+
 def _is_equal(before: object, note_before: str, after: object, note_after: str) -> bool:
     """Compare two plain values. The same plain form is enough, because a note may be missing."""
     if before == after or canonical_form(before) == canonical_form(after):
         return True
-    roots = (decoded and decoded[1] for decoded in map(decode_note, (note_before, note_after)))
+    roots = map(decode_root, (note_before, note_after))
     first, second = map(canonical_form, (before, after), roots, strict=True)
     return first == second
 
