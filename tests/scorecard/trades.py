@@ -63,6 +63,13 @@ TRADES = (
         ("spawn_ordered/after", "spawn_ordered/slow-2h", "spawn_ordered/4h"),
     ),
     Trade(
+        "After an outage, late runs of two schedules start in order, but the older can end last.",
+        Fault.ORDER,
+        ("daily_pair/away",),
+        "a shared order key",
+        ("pair_ordered/away",),
+    ),
+    Trade(
         "An error document causes a KeyError, which counts as a bug and gets only five attempts.",
         Fault.LOST,
         ("plain_jobs/20m-document",),

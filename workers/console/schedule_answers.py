@@ -143,6 +143,7 @@ class ScheduleDetails(msgspec.Struct):
     start_by: str | UnsetType = UNSET
     finish_by: str | UnsetType = UNSET
     covers: str | UnsetType = UNSET
+    covers_interval: bool | UnsetType = UNSET
     recompute_ms: int | UnsetType = UNSET
     keep_runs: int | UnsetType = UNSET
     forget_after_ms: int | UnsetType = UNSET

@@ -7,7 +7,7 @@ replaces a missed one. Other expired jobs are reported for two weeks. Once their
 succeeded again, a single expiry is only a note, and several are a warning for three days.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
 from typing import Literal
@@ -25,7 +25,7 @@ from coord.workers.jobs.run_info import RunOutcome, local_time
 from coord.workers.schedules.edits.occurrence_status import read_series
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import BACKFILL_MAX, CatchUp, decode
-from coord.workers.schedules.scheduler.misses import decode_missed
+from coord.workers.schedules.scheduler.misses import Missed, decode_missed
 from coord.workers.schedules.store import Listed
 from coord.workers.timetable.intervals import Fired, decode_fired, read_fired
 from coord.workers.timetable.ledger import Fate
@@ -41,6 +41,7 @@ class LostDue:
         is_for_now: whether the run was started manually, so that its time is not from the rule.
         count: how many scheduled times were lost in this way, including earlier ones.
         first_unix_ms: the first of those if a late run has left them out; otherwise 0.
+        may_be_covered: whether that late run has read its interval, and may have processed them.
     """
 
     listed: Listed
@@ -50,6 +51,7 @@ class LostDue:
     is_for_now: bool = False
     count: int = 1
     first_unix_ms: int = 0
+    may_be_covered: bool = False
 
     @property
     def due(self) -> datetime:
@@ -103,13 +105,13 @@ async def read_lost_due_times(
     late = [
         listed
         for listed in candidates
-        if listed.schedule.name in misses and misses[listed.schedule.name].day_readers
+        if listed.schedule.name in misses and misses[listed.schedule.name].readers
     ]
     for listed, times in zip(
         late,
         await with_each(
             late,
-            lambda each: _read_uncovered(job_space, each, misses[each.schedule.name].day_readers),
+            lambda each: _read_uncovered(job_space, each, misses[each.schedule.name]),
         ),
         strict=True,
     ):
@@ -119,9 +121,11 @@ async def read_lost_due_times(
             )
             lost[listed.schedule.name, "missed"] = evolve(
                 other,
-                due_unix_ms=max(times[-1], other.due_unix_ms),
+                due_unix_ms=max(*times, other.due_unix_ms),
                 count=other.count + len(times),
-                first_unix_ms=times[0],
+                first_unix_ms=min(times),
+                # The advice to mark a period as done must not include times that were missed.
+                may_be_covered=all(times.values()) and not other.count,
             )
     # Check whether each schedule's latest run has expired.
     keys = [
@@ -149,24 +153,25 @@ async def read_lost_due_times(
     return tuple(lost.values())
 
 
-async def _read_uncovered(
-    job_space: JobSpace, listed: Listed, day_readers: Mapping[int, int]
-) -> list[int]:
-    """Return the times that late runs have left out by reading only their day, earliest first."""
+async def _read_uncovered(job_space: JobSpace, listed: Listed, missed: Missed) -> dict[int, bool]:
+    """Map the holes that late runs have left to whether that run has read its interval.
+
+    The holes of a run that has read none of its times, such as a refresh, are not reported.
+    """
     places = job_space.places
-    newest = places.fired_run(listed.schedule.name, max(day_readers.values()))
+    newest = places.fired_run(listed.schedule.name, max(missed.readers.values()))
     if not (await job_space.client.get(newest, prefix=True, count_only=True)).count:
-        return []  # they have all left the history
+        return {}  # they have all left the history
     series = await read_series(job_space, listed.schedule, listed.state, all_runs=True)
-    runs = filter(None, map(series.ledger.last_runs.get, sorted(day_readers)))
+    runs = filter(None, map(series.ledger.last_runs.get, sorted(missed.readers)))
     spans = ((run.firing.merged_from_unix_ms - 1, run.firing.due_unix_ms) for run in runs)
-    return [
-        due
+    return {
+        due: until in missed.interval_readers
         for after, until in spans
         for due in (series.ledger.interval_starts(after, until, BACKFILL_MAX) if after > 0 else ())
         if series.ledger.fate_of(due)[0] is Fate.UNCOVERED
         and not (series.runs_of(due) or series.moved_to(due))
-    ]
+    }
 
 
 async def _has_moved(job_space: JobSpace, listed: Listed, run: Fired) -> bool:

@@ -42,6 +42,9 @@ DESCRIBED_MAX = 10  # for so many stalled pipelines of a schedule, the upstream 
 _FAIL_WITH_UPSTREAM = (
     'to keep runs from piling up behind a failed one, give RunDone if_failed="fail"'
 )
+_OVERLAP_APPROVALS = (
+    'if a waiting approval holds them up, and runs share no staging area, set overlap="allow"'
+)
 _BOUND_RETRIES = (
     "if a failing job holds them up, bound its retries with no_retry_for or retry_for, or set"
     ' overlap="allow"'
@@ -148,6 +151,8 @@ async def _read_pending_backlog(job_space: JobSpace, listed: Listed, now: int) -
         return evolve(backlog, why="it is paused", remedy=fix(f"schedule resume {schedule.name}"))
     if not backlog.is_overdue(now):
         return backlog
+    if schedule.pipeline and schedule.pipeline.approvals and not schedule.recompute_ms:
+        backlog = evolve(backlog, remedy=(*backlog.remedy, _OVERLAP_APPROVALS))
     if count > 1:
         backlog = evolve(backlog, remedy=backlog.remedy + _name_bounding_option(schedule))
     history = await read_fired(
@@ -187,6 +192,7 @@ async def read_stage_backlogs(
 ) -> list[Backlog]:
     """Return a backlog for each pipeline in which no stage has changed for a day.
 
+    A run that has given up its overlap lock for an upstream run is reported after ten minutes.
     Pipelines that wait for a known time or were replaced are omitted. So are those with unfinished
     jobs, unless a queue of these jobs is among the subjects in `stalled`.
     """
@@ -233,6 +239,9 @@ async def read_stage_backlogs(
         upstream, repair = (
             await _describe_lost_upstream(job_space, spec, run) if is_described else ("", ())
         )
+        patience_ms = PATIENCE_MS if upstream and run._lacks_turn else DAY_MS
+        if now - advanced_unix_ms(run) < patience_ms:
+            return None
         remedy += repair + see(f"pipeline show {pipeline}")
         if upstream and len(siblings) > 1:
             remedy += (_FAIL_WITH_UPSTREAM,)
@@ -242,13 +251,15 @@ async def read_stage_backlogs(
         return Backlog(
             Subject("pipeline", pipeline), "stalled",
             f"no stage of {run.title} has started or finished",
-            advanced_unix_ms(run), DAY_MS, remedy=remedy, extent=(advanced_unix_ms(run),),
+            advanced_unix_ms(run), patience_ms, remedy=remedy, extent=(advanced_unix_ms(run),),
             is_held=True, awaits=(*sorted(queues), *sorted(failed), "steward"),
             why=upstream or missing, safe_why=upstream or (missing and "sources are missing"),
         )  # fmt: skip
 
     idle_runs = [
-        id_and_run for id_and_run in runs.living if now - advanced_unix_ms(id_and_run[1]) >= DAY_MS
+        (pipeline, run)
+        for pipeline, run in runs.living
+        if now - advanced_unix_ms(run) >= (PATIENCE_MS if run._lacks_turn else DAY_MS)
     ]
     idle_by_schedule = defaultdict[str, list[str]](list)
     for pipeline, run in idle_runs:
@@ -277,6 +288,7 @@ async def _describe_lost_upstream(
 ) -> tuple[str, Remedy]:
     """Name the first awaited run that will not succeed by itself, and the remedy if it is known."""
     rules = RuleVersions(job_space.client, job_space.places)
+    unfinished: tuple[str, Remedy] | None = None
     for leaf in (*leaves(stage.gate) for stage in find_stages_at_gates(spec, run)):
         if run.info and isinstance(leaf, RunDone):
             history = RunHistory(job_space.client, job_space.places, leaf.schedule, rules)
@@ -290,8 +302,17 @@ async def _describe_lost_upstream(
                         how = "has not succeeded" if upstream.run else "has no run"
                         time = iso(upstream.due_unix_ms, run.info.zone)
                         remedy = fix(f"schedule run {leaf.schedule} --due {time} --overlap")
+                        mark = (
+                            f"coord schedule mark-done {leaf.schedule} --due {time} --reason TEXT"
+                        )
+                        remedy += (f"to continue without that run: {mark}",)
                         return f"it waits for {subject}, which {how}", remedy
-    return "", ()
+                    if run._lacks_turn and upstream.run and not (upstream.is_done or unfinished):
+                        is_sending = upstream.state == "sending"
+                        how = "has unfinished spawned jobs" if is_sending else "has not ended"
+                        why = f"it waits for {subject}, which {how}"
+                        unfinished = why, see(f"schedule runs {leaf.schedule}")
+    return unfinished or ("", ())
 
 
 def _may_depend_on(run: Run, other: Run) -> bool:

@@ -99,7 +99,28 @@ def _describe_outdated_runs(runs: OutdatedRuns) -> Finding:
     return finding.named("outdated", runs.count, runs.last_number)
 
 
+def _describe_merged_runs(lost: LostDue) -> Finding:
+    """Describe the holes of a late run that has read its interval."""
+    name = lost.listed.schedule.name
+    first = local_time(lost.first_unix_ms, lost.listed.schedule.rule.zone).isoformat()
+    period = f"{first} --to {lost.due.isoformat()}"
+    text = (
+        f"the run of {due_text(lost.due)} did not take place, but a late run may include its work"
+    )
+    if lost.count > 1:
+        text += f"; earlier ones: {lost.count - 1}"
+    remedy = (
+        "if each run processes its whole interval, set covers_interval=True, and run: "
+        f"coord schedule mark-done {name} --due {period} --reason TEXT",
+        f"otherwise: coord schedule backfill {name} --from {period} --missing --again",
+    )
+    finding = warning(Subject("schedule", name), text, remedy=remedy)
+    return finding.named(lost.how, lost.due_unix_ms, lost.number)
+
+
 def _describe_lost_run(lost: LostDue) -> Finding:
+    if lost.may_be_covered:
+        return _describe_merged_runs(lost)
     name = lost.listed.schedule.name
     due = due_text(lost.due)
     why = "it was not started in time" if lost.how == "missed" else "it expired while waiting"

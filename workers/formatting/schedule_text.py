@@ -156,6 +156,8 @@ def as_json(
 def _format_data_settings(schedule: Schedule) -> Iterator[str]:
     if schedule.covers:
         yield f"covers    {schedule.covers}"
+    if schedule.covers_interval:
+        yield "covers    the whole interval of each run"
     if schedule.recompute_ms:
         yield f"recompute outdated runs of the last {span_text(schedule.recompute_ms)}"
 

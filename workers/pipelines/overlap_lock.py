@@ -1,14 +1,16 @@
-"""Lets a run give up its overlap lock while a dead job of its input closes its gate.
+"""Lets a run give up its overlap lock while its gate needs a person.
 
 Unless a schedule allows overlap, its unfinished run holds a key that keeps other runs from
 starting: the *overlap lock*. A run without it is stored with `Run._lacks_turn`.
 
-Only a person can open such a gate, and later runs do not need this one. But runs may share a
-staging area, so this applies only to a run that has started no stage, and it needs the lock again
-before it starts one. A run that only waits for input keeps the lock.
+Such a gate waits for a dead job, or for an upstream run that `blocked_upstream` describes. Runs may
+share a staging area, so this applies only to a run that has started no stage, and it needs the lock
+again before it starts one. A run that only waits for input keeps the lock. So does a run whose
+schedule declares an order, with `queue_all` or by waiting for its own runs.
 
 A returning run may share the lock with runs that have not started, because those might always be
-waiting for input. Its key is then marked, and they do not start until it has ended.
+waiting for input. Its key is then marked, and they do not start until it has ended. The runs that
+have passed it become outdated; see `passed_runs`.
 """
 
 import msgspec
@@ -19,12 +21,14 @@ from coord.client import ops
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_keys
-from coord.workers.gates.conditions import Leaf, NoneDead, QueueSize, holds_if
+from coord.workers.gates.conditions import Leaf, NoneDead, QueueSize, RunDone, holds_if
 from coord.workers.gates.partitions import partition_leaves
-from coord.workers.gates.run_reads import read_schedule_as
+from coord.workers.gates.run_reads import read_all_upstream_names, read_schedule_as
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.partition_records import PartitionState
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
+from coord.workers.pipelines.gating import passed_runs
+from coord.workers.pipelines.gating.blocked_upstream import is_blocked
 from coord.workers.pipelines.gating.stage_observation import StageObservation
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.plan import find_stages_at_gates
@@ -69,29 +73,49 @@ async def plan_lock_change(
     """Decide whether the step from `before` to `after` gives up the lock, takes it, or waits."""
     if not after.schedule or after.may_overlap or after.state is not RunState.RUNNING:
         return LockChange()
-    has_partition_gate = any(partition_leaves(stage.gate) for stage in spec.stages)
-    if not (has_partition_gate or before._lacks_turn):
+    if not (_has_blockable_gate(spec) or before._lacks_turn):
         return LockChange()
     if _has_started(after):
         is_starting = before._lacks_turn or not _has_started(before)
         return await _plan_start(job_space, pipeline, before) if is_starting else LockChange()
-    stages = find_stages_at_gates(spec, after)
-    is_closed = [_is_closed_by_dead_job(stage, observed.get(stage.name)) for stage in stages]
+    is_closed = [
+        await _needs_person(job_space, stage, observed.get(stage.name))
+        for stage in find_stages_at_gates(spec, after)
+    ]
     if is_closed and all(is_closed):
         return await _plan_giving_up(job_space, pipeline, after)
     return LockChange()
+
+
+def may_give_up_lock(run: Run) -> bool:
+    """Tell whether a run holds an overlap lock, and has started no stage."""
+    return bool(run.schedule) and not (run.may_overlap or run._lacks_turn or _has_started(run))
+
+
+def _has_blockable_gate(spec: Pipeline) -> bool:
+    has_run_gate = any(isinstance(leaf, RunDone) for leaf in spec.store_leaves)
+    return has_run_gate or any(partition_leaves(stage.gate) for stage in spec.stages)
 
 
 def _has_started(run: Run) -> bool:
     return any(stage.opened_unix_ms or stage.has_started for stage in run.stages.values())
 
 
-def _is_closed_by_dead_job(stage: Stage, observation: StageObservation | None) -> bool:
+async def _needs_person(
+    job_space: JobSpace, stage: Stage, observation: StageObservation | None
+) -> bool:
     """Tell whether a gate would stay closed even if all its other conditions became true."""
     if stage.gate is None or observation is None:
         return False
+    blocked = {
+        leaf
+        for leaf, pending in observation.pending_runs.items()
+        if await is_blocked(job_space, leaf.schedule, pending)
+    }
 
     def may_become_true(leaf: Leaf) -> bool:
+        if leaf in blocked:
+            return False
         if not isinstance(leaf, NoneDead | QueueSize) or leaf not in observation.partitioned:
             return True
         state = observation.states[leaf]
@@ -112,7 +136,11 @@ async def _plan_giving_up(job_space: JobSpace, pipeline: str, run: Run) -> LockC
     if run._lacks_turn:  # a repair has given it the overlap lock again; the next step gives that up
         return LockChange(lacks_lock=False)
     schedule = await read_schedule_as(client, job_space.places, run.schedule, _Schedule)
-    if schedule is None or schedule.overlap == "cancel_old":  # the next run cancels the holder
+    # With cancel_old, the next run cancels the holder.
+    if schedule is None or schedule.overlap in ("cancel_old", "queue_all"):
+        return LockChange()
+    # A later run could otherwise start a stage, and then hold the lock while it waits for this run.
+    if run.schedule in await read_all_upstream_names(client, job_space.places, run.schedule):
         return LockChange()
     return LockChange(lacks_lock=True, ops=(ops.delete(lock_key),))
 
@@ -135,4 +163,7 @@ async def _plan_start(job_space: JobSpace, pipeline: str, run: Run) -> LockChang
         if kv is None or other is None or _has_started(other):
             return LockChange(must_wait=True)
         guards.append(ops.modified(kv.key, "==", kv.mod_revision))
-    return LockChange(lacks_lock=False, guards=tuple(guards), ops=(ops.put(own_key, RETURNED),))
+    lock_ops: tuple[TxnOp, ...] = (ops.put(own_key, RETURNED),)
+    if run.info and await job_space.levels.is_reached(passed_runs.FORMAT_LEVEL):
+        lock_ops += passed_runs.build_return_ops(job_space.places, pipeline, run.info)
+    return LockChange(lacks_lock=False, guards=tuple(guards), ops=lock_ops)

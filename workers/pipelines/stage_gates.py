@@ -35,6 +35,7 @@ from coord.workers.pipelines.gating.run_gates import (
     stage_triggers,
 )
 from coord.workers.pipelines.gating.stage_observation import StageObservation
+from coord.workers.pipelines.overlap_lock import may_give_up_lock
 from coord.workers.pipelines.plan import find_stages_at_gates
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline, Stage
@@ -84,7 +85,7 @@ class StageGates:
         tallies = partial(self.partitions.tally, pipeline)
         observations = await self._gates.read(run, stages, now_unix_ms, tallies)
         self._watches.follow(
-            pipeline, self._narrow_triggers(all_triggers, stages, observations[stages[0].name])
+            pipeline, self._narrow_triggers(all_triggers, run, stages, observations[stages[0].name])
         )
         for stage in stages:
             observation = observations[stage.name]
@@ -107,12 +108,13 @@ class StageGates:
         return observations
 
     def _narrow_triggers(
-        self, all_triggers: list[Trigger], stages: list[Stage], observation: Observation
+        self, all_triggers: list[Trigger], run: Run, stages: list[Stage], observation: Observation
     ) -> list[Trigger]:
         """Narrow the triggers on upstream runs to those that concern the run that blocks each leaf.
 
         Many runs may be waiting, in a backfill or behind a failing schedule. Each start and end of
-        an upstream run would otherwise wake them all.
+        an upstream run would otherwise wake them all. A run that may give up its overlap lock sees
+        every end, because that decision also depends on later upstream runs.
         """
         run_leaves = {
             leaf for stage in stages for leaf in leaves(stage.gate) if isinstance(leaf, RunDone)
@@ -120,8 +122,9 @@ class StageGates:
         narrow_triggers = set()
         for leaf in run_leaves:
             key = observation.blocking.get(leaf, b"")
+            outcome_key = b"" if may_give_up_lock(run) else key
             narrow_triggers |= {
-                Trigger((self._places.run_outcomes(leaf.schedule),), key=key),
+                Trigger((self._places.run_outcomes(leaf.schedule),), key=outcome_key),
                 Trigger((self._places.fired_runs(leaf.schedule),), is_for_requested_runs=bool(key)),
             }
         broad_triggers = {Trigger(trigger.prefixes) for trigger in narrow_triggers}

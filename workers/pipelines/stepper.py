@@ -24,6 +24,7 @@ from coord.workers.jobs.run_info import RunInfo, record_outcome
 from coord.workers.pipelines.added_periods import add_missing_period
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.data_versions import find_unchanged_stage
+from coord.workers.pipelines.gating.passed_runs import build_success_op
 from coord.workers.pipelines.gating.run_gates import build_trim_openings_op
 from coord.workers.pipelines.gating.source_check import check_sources, update_record
 from coord.workers.pipelines.gating.stage_observation import StageObservation
@@ -654,12 +655,14 @@ def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
     is_announced = after.has_only_failed and all(
         after.stages[name].is_announced for name in after.causes
     )
+    succeeded = after.info if _resolves_failures(after) else None
     return [
         *([ops.delete(active_run_key)] if after.schedule else []),
         ops.delete(places.run(pipeline), prefix=True),
         ops.delete(places.stops_of(pipeline), prefix=True),
         *record_outcome(places.space, after.info, pipeline, after.outcome, cancel_keys),
         *_build_failure_index_ops(places, pipeline, after),
+        *([build_success_op(places.space, pipeline, succeeded)] if succeeded else []),
         *([] if is_announced else [emit(places.space, event, after.info)]),
         ops.put(places.end(pipeline), encode_run(after)),
         ops.put(places.forget_at(after.ended_unix_ms + after.keep_ms, pipeline)),

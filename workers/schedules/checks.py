@@ -146,6 +146,9 @@ def _check_values(schedule: Schedule) -> None:
         _check_job(schedule)
     else:
         _check_pipeline(schedule, schedule.pipeline)
+    if schedule.covers and schedule.covers_interval:
+        detail = "with covers, each period has its own run; remove covers or covers_interval"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
     if schedule.covers:
         _check_covers(schedule)
     if schedule.recompute_ms:

@@ -24,7 +24,7 @@ FATE_NAMES = frozendict({
     Fate.WAITING: FateNames("waiting", "owed", "for the previous run, or for the end of a pause"),
     Fate.STARTED: FateNames("unknown", "unknown"),
     Fate.MERGED: FateNames("skipped", "missing", "it was merged into a later run"),
-    Fate.UNCOVERED: FateNames("missed", "missing", "a late run has processed only its own day"),
+    Fate.UNCOVERED: FateNames("missed", "missing", "a late run counts only for its own day"),
     Fate.SKIPPED: FateNames("skipped", "missing"),
     Fate.PAUSED: FateNames("paused", "missing"),
     Fate.OVERLAPPED: FateNames("missed", "missing", _OVERLAPPED),

@@ -59,6 +59,7 @@ class ScheduleSettings(TypedDict, total=False):
     covers: str
     recompute: Duration | str
     recompute_ms: int
+    covers_interval: bool
     calendar: Calendar | Mapping[str, object] | None
     note: str
     expires_ms: int

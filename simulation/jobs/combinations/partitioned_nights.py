@@ -7,6 +7,7 @@ every step, without exemptions:
 - A successful run has the figures of a plain sum, or is listed as outdated.
 - A day is first scanned with all its files, unless the operator has opened its gate.
 - A day does not wait if it has all its files, or if it was scanned before.
+- With `queue_all`, no run lets a later one pass.
 - An upload never overwrites a later one. With `latest_wins`, not even if the operator replays it.
 - Only approved figures are published, and outdated ones are approved only on explicit request.
 
@@ -27,6 +28,7 @@ from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.building.pipeline_builder import PipelineBuilder
 from coord.workers.pipelines.run import Run, StageState
+from coord.workers.schedules.schedule import Overlap
 from coord.workers.testing.kit import Kit
 from simulation.cluster.campaign import Outcome
 from simulation.cluster.violation import Violation
@@ -57,6 +59,7 @@ class _Story(SeededStory):
         self._is_cumulative = self._random.random() < 0.5
         self._faults = Random(f"{seed}/upload faults")
         self._latest_wins = self._faults.random() < 0.5
+        self._overlap = Random(f"{seed}/overlap").choice((Overlap.QUEUE_ALL, Overlap.MERGE))
         self._last_written: dict[tuple[date, str], int] = {}
         self._shops = ["north", "south"]
         self._files: defaultdict[date, dict[str, int]] = defaultdict(dict)
@@ -142,7 +145,7 @@ class _Story(SeededStory):
         bill.stage(job("bill"), gate=AllOf(tuple(map(RunDone, upstream))))()
         line = "30 0 * * *" if self._lag else "30 23 * * *"
         for pipeline in (night.build(), bill.build()):
-            self.app.schedule(pipeline.name, line, pipeline, zone=_ZONE, overlap="queue_all")
+            self.app.schedule(pipeline.name, line, pipeline, zone=_ZONE, overlap=self._overlap)
 
     # --- the shops and the operator -------------------------------------------------------------
 
@@ -178,7 +181,7 @@ class _Story(SeededStory):
                 self._shops.append("west")
                 self._note("releases")
                 self._release()
-            if step == pause_step:
+            if step == pause_step and self._overlap is Overlap.QUEUE_ALL:  # it catches up later
                 self._note("pauses")
                 schedules.pause("nightly")
             if step in (pause_step + 2, _STEPS):
@@ -253,6 +256,8 @@ class _Story(SeededStory):
         nights = self._unfinished_nights()
         is_turn_held = any(not run._lacks_turn for _, _, run in nights)
         for day, pipeline, run in nights:
+            if run._lacks_turn and self._overlap is Overlap.QUEUE_ALL:
+                raise Violation(f"{day} has given up its overlap lock, despite queue_all")
             if run._lacks_turn and is_turn_held and self._is_complete(day):
                 continue  # it gave up its turn for a dead upload, and another night has it now
             scan = run.stages["scan"].state

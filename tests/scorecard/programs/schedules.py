@@ -109,16 +109,25 @@ def daily_message(world: World) -> OnTick:
     return intend_latest(world, "announcement")
 
 
-@program(12 * HOUR, is_scheduled=True)
-def daily_pair(world: World) -> OnTick:
+def _declare_switch(world: World, **options) -> OnTick:
     """Two schedules turn one switch on and off."""
 
     def switch(ctx: Context) -> None:
         world.call(f"{world.tick(ctx.run.due)}.0")
 
-    world.app.periodic(EVERY_NIGHT)(world.job(name="begin_day")(switch))
-    world.app.periodic("0 14 * * *")(world.job(name="end_day")(switch))
+    world.app.periodic(EVERY_NIGHT)(world.job(name="begin_day", **options)(switch))
+    world.app.periodic("0 14 * * *")(world.job(name="end_day", **options)(switch))
     return intend_latest(world, "switch")
+
+
+@program(12 * HOUR, is_scheduled=True)
+def daily_pair(world: World) -> OnTick:
+    return _declare_switch(world)
+
+
+@program(12 * HOUR, is_scheduled=True, only=("away",))
+def pair_ordered(world: World) -> OnTick:
+    return _declare_switch(world, order="switch")
 
 
 # --- spawned jobs ---

@@ -1,4 +1,4 @@
-"""A run gives up its schedule's turn while a dead job of its partitions closes its gate."""
+"""A run gives up its overlap lock while a dead job of its partitions closes its gate."""
 
 from datetime import date, timedelta
 

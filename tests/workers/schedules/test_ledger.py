@@ -151,6 +151,7 @@ def run_history(seed, monkeypatch):
             history.load,
             overlap=chance.choice(POLICIES),
             zone=chance.choice(ZONES),
+            covers_interval=history.reads == "interval",
         )
         for _ in range(7):
             with monkeypatch.context() as patch:

@@ -4,6 +4,8 @@ The rule: a run is outdated if something that one of its stages waited for chang
 opened, or is itself outdated. Nothing is stored for this; it follows from the revisions of the
 openings and of the inputs.
 
+A run is also outdated if it has passed an earlier run that has succeeded since; see `passed_runs`.
+
 A late signal does not outdate a run if the stage was repaired afterwards and had not finished any
 job. If each listed job has the name of its signal as an argument, only the jobs for that signal
 matter. After running one stage alone, a run is outdated while other stages still have that stage's
@@ -48,6 +50,7 @@ from coord.workers.pipelines.data_flow import find_consumers
 from coord.workers.pipelines.gating.earlier_runs import describe_overwrite, find_last_success
 from coord.workers.pipelines.gating.gate_history import GateHistory
 from coord.workers.pipelines.gating.older_counts import has_further_success
+from coord.workers.pipelines.gating.passed_runs import PassedRun, read_passed_runs
 from coord.workers.pipelines.gating.run_gates import gate_digest, signal_prefixes
 from coord.workers.pipelines.keys import PipelinePlaces, start_revision
 from coord.workers.pipelines.lookup import read_pipeline
@@ -357,7 +360,10 @@ class OutdatedSearch:
         runs = self._fired_runs.get(name) or await read_fired(
             job_space.client, job_space.places, name
         )
-        return _ScheduleInputs(job_space, schedule, runs, partitioned_names, self._rules)
+        passed_runs = await read_passed_runs(job_space, name)
+        return _ScheduleInputs(
+            job_space, schedule, runs, partitioned_names, self._rules, passed_runs
+        )
 
 
 class _ScheduleInputs:
@@ -374,6 +380,7 @@ class _ScheduleInputs:
         runs: Sequence[Fired],
         partitioned: set[str],
         rules: RuleVersions,
+        passed_runs: Sequence[PassedRun],
     ) -> None:
         self.read_ranges: dict[bytes, tuple[bytes, bytes]] = {}
         """By prefix, one key range that covers all records of jobs on which a check has relied."""
@@ -383,6 +390,7 @@ class _ScheduleInputs:
         self._covers = schedule.covers
         self._pipeline = schedule.pipeline
         self._partitioned = partitioned
+        self._passed_runs = passed_runs
         self._decisive_runs = last_runs(runs)
         self._last_runs_by_stage: dict[int, dict[str, Fired]] = {}
         """By scheduled time, the last single-stage run of each stage; "" has the last full run."""
@@ -597,7 +605,15 @@ class _ScheduleInputs:
                             due = format_scheduled_time(run.info, awaited.due_unix_ms)
                             return f"{leaf.schedule} of {due} has succeeded"
                         run.unchecked.append(_Dependency(stage.name, revision, leaf, awaited))
-        return await self._describe_late_partition(run.info, stage, revision)
+        late_partition = await self._describe_late_partition(run.info, stage, revision)
+        return late_partition or self._describe_passed_run(run.info, revision)
+
+    def _describe_passed_run(self, run: RunInfo, opened_revision: int) -> str:
+        """Describe an earlier run that this one has passed, and that has succeeded; "" if none."""
+        for passed in self._passed_runs:
+            if passed.was_passed_by(run.due_unix_ms, opened_revision):
+                return f"the earlier run of {format_scheduled_time(run, passed.due_unix_ms)} ran"
+        return ""
 
     async def _describe_late_partition(self, run: RunInfo, stage: Stage, revision: int) -> str:
         """Describe a partition of a stage's input that succeeded after `revision`; "" if none."""

@@ -297,6 +297,7 @@ class RunGates:
             observation.guards,
             blocking=observation.blocking,
             turns=observation.turns,
+            pending_runs=observation.pending_runs,
             partitioned=partitioned,
         )
 

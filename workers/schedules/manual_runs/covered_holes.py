@@ -14,6 +14,9 @@ gives a missed occurrence a later time. Without `again`:
   because skipping the hole could lose data. The error lists the times.
 
 If the manual run failed too, the hole is repaired as usual.
+
+A late run that has read its interval may have processed its earlier days. Only a person can tell,
+so a request for those holes is rejected too.
 """
 
 from collections.abc import Sequence
@@ -22,6 +25,7 @@ from msgspec.structs import replace
 
 from coord.errors import Refused
 from coord.protocol.requests import Compare
+from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.schedules.edits.occurrence_status import read_status
 from coord.workers.schedules.occurrences.pairing import scheduled_time
@@ -36,6 +40,7 @@ from coord.workers.schedules.scheduler.rerun_decision import (
 )
 from coord.workers.schedules.scheduler.runs import read_runs
 from coord.workers.timetable.intervals import Interval
+from coord.workers.timetable.ledger import Fate
 from coord.workers.timetable.times import iso
 
 _AGAIN_HINT = "To run its original interval as well, pass --again (again=True)"
@@ -67,6 +72,7 @@ class CoveredHoles:
         Raises:
             Refused: its occurrence has run, or will run, at another time.
         """
+        await self._check_late_runs([hole])
         due = hole.due_unix_ms
         occurrence_time = self._occurrence_time(due)
         guards: Sequence[Compare] = ()
@@ -87,6 +93,7 @@ class CoveredHoles:
         Raises:
             Refused: an interval is covered, and skipping it could lose data.
         """
+        await self._check_late_runs([record for record in records if record.is_hole])
         runnable: list[IntervalRecord] = []
         warnings: list[str] = []
         conflicts: list[str] = []
@@ -121,6 +128,28 @@ class CoveredHoles:
                 f"Then start the backfill again{_SKIP_HINT if can_skip else ''}"
             )
         return runnable, warnings
+
+    async def _check_late_runs(self, holes: Sequence[IntervalRecord]) -> None:
+        """Raise Refused if a late run that has read its interval has left one of the holes."""
+        schedule = self._series.schedule
+        late_times: dict[int, list[IntervalRecord]] = {}
+        for hole in holes:
+            fate, run = self._series.ledger.fate_of(hole.due_unix_ms)
+            if run and fate is Fate.UNCOVERED:
+                late_times.setdefault(run.firing.due_unix_ms, []).append(hole)
+        keys = [
+            self._job_space.places.run_read(schedule.name, due, "interval") for due in late_times
+        ]
+        reads = await read_keys(self._job_space.client, keys) if keys else []
+        for (due, merged), read in zip(late_times.items(), reads, strict=True):
+            if read:
+                first, last = (hole.due.isoformat() for hole in (merged[0], merged[-1]))
+                raise Refused(
+                    f"the late run of {iso(due, schedule.rule.zone)} has read its interval, and "
+                    "may have processed the earlier days, so nothing was started. If it has, use "
+                    f"`coord schedule mark-done {schedule.name} --due {first} --to {last}`. "
+                    "Otherwise confirm with --again (again=True), and in a backfill add --missing"
+                )
 
     def _occurrence_time(self, due: int) -> int:
         """Return the current scheduled time of the occurrence that an interval belongs to."""

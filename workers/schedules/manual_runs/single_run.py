@@ -58,7 +58,10 @@ from coord.workers.schedules.manual_runs.run_arguments import (
     span,
     validate_params,
 )
-from coord.workers.schedules.manual_runs.skipped_intervals import find_skipped_intervals
+from coord.workers.schedules.manual_runs.skipped_intervals import (
+    find_lost_dates,
+    find_skipped_times,
+)
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.queries.listing import read_last_run
 from coord.workers.schedules.schedule import (
@@ -404,7 +407,7 @@ def _bind_to_occurrence(options: RunOptions, series: Series) -> RunOptions:
     """
     if options.due is not None and not options.stage:
         first, last = span(options.due, series.schedule.rule.zone)
-        skipped = find_skipped_intervals(series, first - 1, min(last, series.now_unix_ms))
+        skipped = find_skipped_times(series, first - 1, min(last, series.now_unix_ms))
         if len(skipped) == 1 and not series.ledger.interval_starts(first - 1, last, 1):
             return evolve(options, due=None, occurrence_unix_ms=skipped[0].due_unix_ms)
     if options.repair and options.due is not None:
@@ -616,7 +619,9 @@ async def _find_only_interval(
     subject = f"schedule {schedule.name!r}"
     first, last = span(day, rule.zone)
     after = max(first - 1, 0)
-    starts = series.ledger.interval_starts(after, last, 2)
+    starts = series.ledger.interval_starts(after, last, 2) or {
+        lost.due_unix_ms: lost.start_unix_ms for lost in find_lost_dates(series, after, last)
+    }
     # A day may have been added to the rule afterwards, in order to run it.
     times = list(starts or islice(dues(rule, after, last), 2))
     if not times:  # the ledger lists no times of a rule that was replaced before its first run

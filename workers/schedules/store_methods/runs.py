@@ -386,7 +386,8 @@ class ScheduleRuns(ScheduleReads):
     ) -> tuple[IntervalRecord, ...]:
         """Return a record for each interval of a schedule, whether it has had a run or not.
 
-        A skipped time of a pipeline is "missing", although the next interval includes it.
+        A skipped time of a pipeline is "missing", although the next interval includes it. So is a
+        date whose run an edit has moved past midnight.
 
         Args:
             name: the name of the schedule.
@@ -416,9 +417,7 @@ class ScheduleRuns(ScheduleReads):
     async def _skipped_intervals(
         self, schedule: Schedule, first: Day | None, last: Day | None
     ) -> Sequence[IntervalRecord]:
-        """Read a pipeline's past times that were skipped and never run; none for a job."""
-        if schedule.pipeline is None:
-            return ()
+        """Read the past times that a skip or an edit has left without a run."""
         context = self._context
         now_unix_ms = context.timer.now_unix_ms()
         after, until = run_arguments.period(first or iso(0), last, schedule.rule.zone, now_unix_ms)

@@ -123,6 +123,11 @@ _OPTIONS = (
         "--covers", metavar="PERIOD", help="The data of each run: 'previous day'; '' for none."
     ),
     _option(
+        "--covers-interval/--no-covers-interval",
+        default=None,
+        help="Whether a late run also does the work of its earlier days. Default: no.",
+    ),
+    _option(
         "--recompute",
         "recompute_ms",
         type=SPAN,

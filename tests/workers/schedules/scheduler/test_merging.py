@@ -40,7 +40,6 @@ class Loader:
         def load(ctx: Context) -> None:
             if self.error:
                 raise self.error
-            assert ctx.run.interval  # a late run covers its earlier days only if it reads this
             self.runs.append(ctx.run)
 
         self.load = load
@@ -83,7 +82,7 @@ def test_blocked_times_merge_into_one_run():
 
 def overdue_at_eleven(kit, loader, cron="0 9 * * *", days=0):
     """Run a schedule on 1 January, and let the workers be down until 11:00 of a later day."""
-    loader.app.schedule("load", cron, loader.load)
+    loader.app.schedule("load", cron, loader.load, covers_interval=True)
     kit.advance(days=1)
     without_workers(kit, days=days, hours=11)
 
@@ -382,7 +381,7 @@ def test_a_pipeline_runs_once_unless_its_gates_wait_for_a_day(gate, days):
     report = PipelineBuilder("report")
     report.stage(loader.load, gate=gate)()
     with Kit(loader.app, start=START) as kit:
-        loader.app.schedule("load", "0 * * * *", upstream)
+        loader.app.schedule("load", "0 * * * *", upstream, covers_interval=True)
         loader.app.schedule("report", "0 * * * *", report.build())
         without_workers(kit, days=2, hours=8)
         kit.advance(minutes=1)

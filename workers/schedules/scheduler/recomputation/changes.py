@@ -18,6 +18,7 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.pipelines.dependents import upstream_schedules
+from coord.workers.pipelines.gating.passed_runs import SUCCEEDED, passed_runs_prefix
 from coord.workers.pipelines.gating.run_gates import signal_prefixes
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.timetable.intervals import decode_fired
@@ -106,9 +107,12 @@ class InputWatch:
         places = self._job_space.places
         dated_prefixes = [*(keys.dates, keys.times) for keys, _ in self._partitions]
         dated_prefixes.append(places.day_signals(self._name))
-        handlers = {prefix: partial(self._record_changed_date, prefix) for prefix in dated_prefixes}
+        handlers: dict[bytes, Callable[[Event], None]] = {
+            prefix: partial(self._record_changed_date, prefix) for prefix in dated_prefixes
+        }
         for name in sorted({self._name, *upstream_schedules(self._pipeline)}):
             handlers[places.run_outcomes(name)] = partial(self._record_ended_run, name)
+        handlers[passed_runs_prefix(places, self._name)] = self._record_passed_run
         while True:
             revision = (await self._job_space.client.get(places.run_outcomes(self._name))).revision
             # Request a full check after reading the revision. The check covers earlier changes and
@@ -133,6 +137,9 @@ class InputWatch:
     def _record_changed_date(self, prefix: bytes, event: Event) -> None:
         date_or_time = event.kv.key.removeprefix(prefix).partition(b"/")[0]
         self._changes.prefixes.add(prefix + date_or_time + b"/")
+
+    def _record_passed_run(self, event: Event) -> None:
+        self._changes.is_unknown |= event.kv.value == SUCCEEDED
 
     def _record_ended_run(self, schedule: str, event: Event) -> None:
         key = event.kv.key

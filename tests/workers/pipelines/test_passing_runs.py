@@ -1,0 +1,176 @@
+"""A run whose `RunDone` needs a person lets later runs pass, unless its schedule has an order."""
+
+from datetime import date
+from pathlib import Path
+
+import pytest
+
+from coord.workers import (
+    App,
+    Context,
+    Flow,
+    Kit,
+    NoRetry,
+    PipelineBuilder,
+    RunDone,
+    RunInfo,
+    Snooze,
+)
+from coord.workers.jobs.keys import Places
+from coord.workers.pipelines.gating.passed_runs import SUCCEEDED, build_return_ops
+from tests.workers.pipelines.sales import doctor
+
+GOLDEN = Path(__file__).parents[2] / "golden" / "passed-runs-level-10.txt"
+BAD_DAY = date(2026, 3, 1)
+
+
+class Reports:
+    """A nightly load that has some trouble on 1 March, and a report that takes an hour."""
+
+    def __init__(self, trouble, *, waits_for_itself=False, **settings):
+        self.app = app = App()
+        self.kit = Kit(app, start="2026-03-01T00:00:00Z", check_failures=False, check_flows=False)
+        self.trouble = trouble
+        self.days = []
+        self.summaries = []
+        staging = []
+        snoozed = set()
+
+        def has(kind, run):
+            return self.trouble == kind and run.day == BAD_DAY
+
+        @app.job
+        def notify(ctx: Context) -> None:
+            if has("dead notice", ctx.run):
+                raise NoRetry("no such channel")
+            if has("slow notice", ctx.run):
+                raise Snooze(after="1d")
+
+        @app.job
+        def follow_up(flow: Flow) -> None:
+            flow.sleep("4d")
+
+        @app.periodic("0 2 * * *", covers="same day")
+        @app.job
+        def load(ctx: Context) -> None:
+            if has("failure", ctx.run):
+                raise NoRetry("corrupt file")
+            ctx.spawn(follow_up.call() if has("sleep", ctx.run) else notify.call())
+
+        @app.job
+        def extract(ctx: Context) -> None:
+            staging[:] = [ctx.run.day]
+
+        @app.job
+        def publish(ctx: Context) -> None:
+            if ctx.id not in snoozed:
+                snoozed.add(ctx.id)
+                raise Snooze(after="1h")
+            self.days.append(ctx.run.day.day if staging == [ctx.run.day] else None)
+
+        @app.job
+        def summarize(ctx: Context) -> None:
+            self.summaries.append(ctx.run.day.day)
+
+        report = PipelineBuilder("report")
+        extracted = report.stage(extract, gate=RunDone("load"))()
+        report.stage(
+            publish, after=extracted, gate=RunDone("report") if waits_for_itself else None
+        )()
+        app.periodic("0 3 * * *", report.build(), covers="same day", **settings)
+        summary = PipelineBuilder("summary")
+        summary.stage(summarize, gate=RunDone("report"))()
+        app.periodic("0 6 * * *", summary.build(), covers="same day")
+
+    def pass_three_nights(self):
+        """Stop while the report of 3 March is working, unless it is held up."""
+        self.kit.run()
+        if self.trouble == "pause":
+            self.app.schedules.pause("load", until="2026-03-01T02:10:00Z")
+        self.kit.advance(days=2, hours=3, minutes=30)
+
+    def repair(self):
+        self.trouble = ""
+        self.app.schedules.run("load", due=BAD_DAY, overlap=True)
+        self.kit.advance(hours=8)
+
+    def list_outdated(self):
+        return [run.due.day for run in self.app.schedules.intervals("report", outdated=True)]
+
+
+@pytest.mark.parametrize(
+    ("trouble", "how"),
+    [
+        ("failure", "has not succeeded"),
+        ("dead notice", "has not succeeded"),
+        ("pause", "has no run"),
+    ],
+)
+def test_a_bad_night_holds_up_only_its_own_runs(trouble, how):
+    reports = Reports(trouble)
+    with reports.kit as kit:
+        reports.pass_three_nights()
+        assert (reports.days, reports.summaries) == ([2], [2])
+        why = f"it waits for load of 2026-03-01 02:00 UTC, which {how}"
+        assert sum(why in finding.text for finding in doctor(kit, "pipeline")) == 1
+        assert not reports.list_outdated()
+        reports.repair()
+        assert reports.days == [2, 3, 1]
+        assert sorted(reports.summaries) == [1, 2, 3]
+        kit.advance(days=1)
+        assert reports.list_outdated() == [2, 3]
+
+
+def test_the_doctor_names_the_missing_input_within_minutes():
+    reports = Reports("dead notice")
+    with reports.kit as kit:
+        kit.advance(hours=3, minutes=15)
+        (finding,) = doctor(kit, "pipeline")
+        assert "coord schedule run load --due 2026-03-01T02:00" in finding.text
+
+
+def test_recompute_reruns_the_runs_that_have_passed_once():
+    reports = Reports("failure", recompute="35d")
+    with reports.kit:
+        reports.pass_three_nights()
+        reports.repair()
+        assert reports.days == [2, 3, 1, 2, 3]
+        assert not reports.list_outdated()
+
+
+def test_a_sleeping_function_holds_up_only_its_own_day():
+    reports = Reports("sleep")
+    with reports.kit as kit:
+        reports.pass_three_nights()
+        assert reports.days == [2]
+        assert any("unfinished spawned jobs" in finding.text for finding in doctor(kit, "pipeline"))
+        kit.advance(days=2, hours=3)
+        assert reports.days == [2, 3, 4, 1, 5]
+
+
+def test_a_run_that_only_waits_for_a_slow_job_keeps_its_place():
+    reports = Reports("slow notice")
+    with reports.kit as kit:
+        reports.pass_three_nights()
+        assert reports.days == []
+        reports.trouble = ""
+        kit.advance(days=1, hours=6)
+        assert reports.days == [1, 2, 3, 4]
+        assert not reports.list_outdated()
+
+
+@pytest.mark.parametrize("order", [{"overlap": "queue_all"}, {"waits_for_itself": True}], ids=str)
+def test_a_declared_order_is_kept(order):
+    reports = Reports("failure", **order)
+    with reports.kit:
+        reports.pass_three_nights()
+        assert reports.days == []
+        reports.repair()
+        assert reports.days == [1, 2, 3]
+        assert not reports.list_outdated()
+
+
+def test_the_record_is_written_as_in_the_golden_file():
+    run = RunInfo(9, 5, schedule="night")
+    _, put = build_return_ops(Places(b"coord/"), "00000000000000070000", run)
+    assert GOLDEN.read_bytes().split() == [put.key, SUCCEEDED]
