@@ -1,8 +1,8 @@
-"""Gives the turn of its schedule back to a failing job that 0.13.0 has set aside.
+"""Gives its schedule's overlap lock back to a failing job that 0.13.0 has set aside.
 
 That release let later runs start between the attempts of such a job, and took its unique key for
 that. The job must not overlap with them, so it waits until no other run is unfinished. It then
-keeps the turn, like any other run.
+keeps the lock, like any other run.
 """
 
 from functools import partial
@@ -19,17 +19,17 @@ from coord.workers.worker.outage_log import warn
 from coord.workers.worker.session_context import SessionContext
 
 RECHECK_MS = 60_000
-TURN_WAIT_MS_MAX = 900_000  # the run that has the turn may be retried early or cancelled
+LOCK_WAIT_MS_MAX = 900_000  # the run that has the lock may be retried early or cancelled
 
 
-def may_lack_turn(job: Job) -> bool:
+def may_lack_lock(job: Job) -> bool:
     """Tell whether a job is the run of a schedule that was set aside at its last failure."""
     is_aside = job._failing is not None and job._failing.verdict == "aside"
     return is_aside and SCHEDULE_RULE in job.headers and bool(job.unique)
 
 
-async def take_turn(context: SessionContext, held: HeldJob) -> Defer | None:
-    """Take the schedule's turn for a job that gave it up; return how long it waits if it cannot."""
+async def take_lock(context: SessionContext, held: HeldJob) -> Defer | None:
+    """Take the overlap lock for a job that gave it up; return how long it waits if it cannot."""
     if held.cancel_reason is not None:
         return None
     prefix = context.places.unique(held.job.unique)
@@ -48,7 +48,7 @@ async def take_turn(context: SessionContext, held: HeldJob) -> Defer | None:
     holder = keys[0].removeprefix(prefix).decode(errors="replace")
     due_unix_ms = await until_answered(partial(_read_due_unix_ms, context.job_space, holder))
     now_unix_ms = context.timer.now_unix_ms()
-    return Defer(now_unix_ms + min(max(due_unix_ms - now_unix_ms, RECHECK_MS), TURN_WAIT_MS_MAX))
+    return Defer(now_unix_ms + min(max(due_unix_ms - now_unix_ms, RECHECK_MS), LOCK_WAIT_MS_MAX))
 
 
 async def _read_due_unix_ms(job_space: JobSpace, run_id: str) -> int:
