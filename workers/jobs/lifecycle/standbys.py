@@ -20,9 +20,11 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.protocol.requests import Compare, TxnOp
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE, STANDBY
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS, STANDBY_KEYS
-from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.fields.owners import new_entry
+from coord.workers.jobs.job import Job, JobId, enqueued_revision
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.retry_time import is_beyond_plain_attempts
 from coord.workers.jobs.states import State
@@ -88,7 +90,15 @@ def build_failure_ops(places: Places, job_id: JobId, job: Job, failures: int) ->
     if not is_failing_holder(job, failures):
         return []
     entry = places.unique(job.unique) + job_id.encode()
-    return [ops.txn([ops.version(entry, "==", 1)], [ops.put(entry, ignore_value=True)])]
+    # Without the revision of the job's call, a pending spawn would mistake this write for a later
+    # call; see `ownership.last_call`. The entry of a spawned job has that revision already.
+    plain_value = new_entry(digest_in(job.key_filling), job.group)
+    rewrite = ops.txn(
+        [ops.value(entry, "==", plain_value)],
+        [ops.put(entry, b"%d %b" % (enqueued_revision(job_id.item.encode()), plain_value))],
+        [ops.put(entry, ignore_value=True)],
+    )
+    return [ops.txn([ops.version(entry, "==", 1)], [rewrite])]
 
 
 def build_success_ops(places: Places, job_id: JobId, job: Job, state: State) -> list[TxnOp]:

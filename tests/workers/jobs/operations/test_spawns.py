@@ -27,9 +27,9 @@ from coord.workers import (
     listed,
 )
 from coord.workers.child_protocol import Finished, Spawned
-from coord.workers.jobs.job import encode_job
+from coord.workers.jobs.job import Attempt, Backoff, encode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle.transitions import ask_to_end
+from coord.workers.jobs.lifecycle.transitions import ask_to_end, retry
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.store import PipelineStore
@@ -313,6 +313,29 @@ async def test_a_pending_spawn_does_not_undo_a_later_call(policy: WhenTaken) -> 
     await world.call(2, policy)
     async with at_work(world, SpawnChore, AdmissionChore):
         assert await world.run() == [2]
+
+
+@pytest.mark.parametrize(("is_call_later", "ran"), [(False, [1]), (True, [0])])
+@in_loop
+async def test_a_fifth_failure_does_not_count_as_a_call(
+    is_call_later: bool, ran: list[int]
+) -> None:
+    world = _World()
+    if is_call_later:
+        await world.spawn(1, WhenTaken.REPLACE)
+    failing = Job("f", {"n": 0}, unique="k", attempts_max=10, backoff=Backoff(patient=True))
+    await world.store.enqueue("q", failing, 4, WhenTaken.REPLACE)
+    if not is_call_later:
+        await world.spawn(1, WhenTaken.REPLACE)
+    kv = await world.claim()
+    assert kv is not None
+    job_id, _, job = read_held(world.places, kv)
+    txn = retry(world.places, job_id, job, "w", kv.create_revision, Attempt(5, "down"), 1)
+    assert (await world.client.txn(txn.compare, txn.ops)).succeeded
+    async with at_work(world, SpawnChore):
+        await settle()
+        await world.store.wake(job_id)
+        assert await world.run() == ran
 
 
 @in_loop
