@@ -2,7 +2,7 @@
 
 This happens only while the parent waits for them. A deadline that was set at the enqueue would also
 end the retries of children that the parent never awaits, and that are meant to outlive it.
-A durable child passes the end on to the children that it awaits.
+A durable child passes the end on to the children that it awaits, even if it has retry options.
 """
 
 import asyncio
@@ -38,16 +38,19 @@ async def end_default_retries(job_space: JobSpace, jobs: Sequence[JobId], end_un
 
 async def _end(job_space: JobSpace, status: JobStatus, end_unix_ms: int) -> None:
     job = status.job
-    if job is None or status.state not in _WAITING or not (job.backoff.patient and job.has_parent):
+    if job is None or status.state not in _WAITING or not job.has_parent:
         return
     if 0 < job._patience_end_unix_ms <= end_unix_ms:
         return
-    until_unix_ms = min(job.retry_until_unix_ms, end_unix_ms)  # 0 before the first failure
-    job = replace(job, _patience_end_unix_ms=end_unix_ms, retry_until_unix_ms=until_unix_ms)
+    job = replace(job, _patience_end_unix_ms=end_unix_ms)
+    if job.backoff.patient:  # the time is 0 before the first failure
+        job = replace(job, retry_until_unix_ms=min(job.retry_until_unix_ms, end_unix_ms))
     if await _awaits_jobs(job_space, status, job):
         txn = await build_resume_txn(job_space, evolve(status, job=job))
-    else:
+    elif job.backoff.patient:
         txn = await build_update_txn(job_space, status, job)
+    else:
+        return
     await send(job_space.client, job_space.places, txn.compare, txn.ops)
 
 

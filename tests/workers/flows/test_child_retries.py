@@ -43,6 +43,7 @@ class Shop:
         self.book = book
         self.child = self.app.job(**child_options)(reserve_in_step if is_child_durable else reserve)
         self.delegate = self.app.job(delegate)
+        self.timed_delegate = self.app.job(name="timed_delegate", retry_for="3h")(delegate)
         is_async = body.__name__.startswith("async_")
         self.order = self.app.job(total_limit="100m")(async_order if is_async else order)
 
@@ -102,6 +103,13 @@ def catches_through_a_child(flow, shop):
         flow.step(shop.book, "fallback")
 
 
+def catches_through_a_child_with_retry_options(flow, shop):
+    try:
+        shop.timed_delegate.enqueue().result()
+    except JobFailed:
+        flow.step(shop.book, "fallback")
+
+
 async def async_gathers(flow, shop):
     handle = await shop.child.enqueue_async()
     await asyncio.gather(handle.result(), return_exceptions=True)
@@ -115,6 +123,7 @@ async def async_gathers(flow, shop):
         (catches, True, State.DONE),
         (catches_through_a_child, False, State.DONE),
         (catches_through_a_child, True, State.DONE),
+        (catches_through_a_child_with_retry_options, False, State.DONE),
         (catches_and_raises, False, State.DEAD),
         (catches_the_first, False, State.DONE),
         (reads_the_outcome, False, State.DONE),

@@ -21,7 +21,9 @@ def _quiet(caplog):
 class Night:
     """A stage that fails until a minute, and one that follows it. The first run is at minute 0."""
 
-    def __init__(self, *, works_from=1_000, is_durable=False, has_child=False, **options):
+    def __init__(
+        self, *, works_from=1_000, is_durable=False, has_child=False, parent_options=(), **options
+    ):
         self.app = App()
         self.kit = Kit(self.app, start="2026-03-02T00:59:59Z", check_failures=False)
         self.attempts = []
@@ -47,7 +49,7 @@ class Night:
             def fetch_in_child(flow: Flow) -> None:
                 child.enqueue().result()
 
-            self.fetch = self.app.job(fetch_in_child)
+            self.fetch = self.app.job(**dict(parent_options))(fetch_in_child)
 
     @property
     def minute(self):
@@ -67,6 +69,8 @@ class Night:
         ({"is_durable": True}, {}, 18, [18]),
         ({"has_child": True}, {}, 18, [18]),
         ({"has_child": True, "is_durable": True}, {}, 18, [18]),
+        ({"has_child": True, "parent_options": {"max_attempts": 3}}, {}, 18, [18]),
+        ({"has_child": True, "parent_options": {"retry_for": "1h"}}, {}, 18, [18]),
         ({"works_from": 12}, {}, 17, [17]),
         ({"retry_for": "1h"}, {}, 17, []),
         ({}, {"on_failure": "stop"}, 17, []),
