@@ -30,6 +30,7 @@ from coord.workers.jobs.lifecycle.error_kinds import (
     last_failure,
 )
 from coord.workers.jobs.queries.error_groups import ErrorGroup, find_longest_retrying, jobs_of
+from coord.workers.jobs.queries.lookup import read_delayed
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
 from coord.workers.overview.blocked_work import BlockedWork, BlockedWorkReader
@@ -141,10 +142,9 @@ async def _read_snoozing_backlogs(
         for queue, item in marked_jobs
         if queue in queues
     ]
-    keys = [places.queue(job_id.queue).later + job_id.item.encode() for job_id in ids]
     backlogs = []
-    for job_id, kv in zip(ids, await read_keys(job_space.client, keys), strict=True):
-        if kv and (job := decode_job(kv.value)) and only_snoozes(job, job.snoozes, now):
+    for job_id, job in (await read_delayed(job_space, ids)).items():
+        if only_snoozes(job, job.snoozes, now):
             await successes.read(DAY_MS)
             backlog = Backlog(
                 Subject("queue", job_id.queue), "waiting",
@@ -239,9 +239,7 @@ async def _read_retrying(
 ) -> dict[JobId, Job]:
     """Return up to `count` delayed jobs of each group."""
     ids = [*(await jobs_of(job_space, group.id, count, state=State.LATER))[0] for group in groups]
-    keys = [job_space.places.queue(job_id.queue).later + job_id.item.encode() for job_id in ids]
-    ids_and_kvs = zip(ids, await read_keys(job_space.client, keys), strict=True)
-    return {job_id: job for job_id, kv in ids_and_kvs if kv and (job := decode_job(kv.value))}
+    return await read_delayed(job_space, ids)
 
 
 def _with_blocked_work(backlog: Backlog, report: BlockedWork, examined: int) -> Backlog:

@@ -3,9 +3,9 @@
 It watches all unique keys while there is a standby, because any program can end a key's holder.
 """
 
-import asyncio
 from collections.abc import Iterable
-from itertools import batched
+from functools import partial
+from itertools import compress
 
 from msgspec.structs import replace
 
@@ -13,6 +13,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import STANDBY_KEYS
 from coord.workers.jobs.job import JobId, encode_job
 from coord.workers.jobs.keys import Places
@@ -25,7 +26,6 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.steward.chore import Tenure, commit_txns
 
 PAGE_ENTRIES = 256
-REVIEWS_AT_ONCE = 64
 
 
 class StandbyChore:
@@ -69,17 +69,8 @@ def _unique_keys(places: Places, kvs: Iterable[KeyValue]) -> set[str]:
 
 async def _review_all(tenure: Tenure, unique_keys: set[str]) -> set[str]:
     """Review the standbys of some keys, and return the keys whose standbys still wait."""
-    awaited_keys = set()
-    for batch in batched(sorted(unique_keys), REVIEWS_AT_ONCE, strict=False):
-        # All are awaited, so that none is still being sent when the chore starts again.
-        reviews = (_review(tenure, unique) for unique in batch)
-        outcomes = await asyncio.gather(*reviews, return_exceptions=True)
-        for unique, still_waits in zip(batch, outcomes, strict=True):
-            if isinstance(still_waits, BaseException):
-                raise still_waits
-            if still_waits:
-                awaited_keys.add(unique)
-    return awaited_keys
+    keys = sorted(unique_keys)
+    return set(compress(keys, await with_each(keys, partial(_review, tenure))))
 
 
 async def _review(tenure: Tenure, unique: str) -> bool:

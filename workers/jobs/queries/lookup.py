@@ -13,13 +13,10 @@ from coord.errors import Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import ClaimReply, Range, RangeReply, TxnOp, TxnOpReply, TxnReply
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.fields import cause_codes
-from coord.workers.jobs.job import (
-    JobId,
-    decode_job,
-    decode_outcome,
-)
+from coord.workers.jobs.job import Job, JobId, decode_job, decode_outcome
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import QueueKeys
 from coord.workers.jobs.queries.status import JobStatus
@@ -117,6 +114,13 @@ def _build_status(
         return None
     status = status_from_key(job_id, State.RUNNING, held, holder_of(queue_keys.held, held.key))
     return evolve(status, cancel_reason=reason)
+
+
+async def read_delayed(job_space: JobSpace, job_ids: Sequence[JobId]) -> dict[JobId, Job]:
+    """Return those of the jobs that are delayed and readable. It is cheaper than `find_all`."""
+    keys = [job_space.places.queue(job_id.queue).later + job_id.item.encode() for job_id in job_ids]
+    ids_and_kvs = zip(job_ids, await read_keys(job_space.client, keys), strict=True)
+    return {job_id: job for job_id, kv in ids_and_kvs if kv and (job := decode_job(kv.value))}
 
 
 async def find_moved(job_space: JobSpace, job_id: JobId) -> JobStatus:

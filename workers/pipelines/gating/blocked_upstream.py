@@ -8,13 +8,14 @@ from collections.abc import Sequence
 
 from coord.client import ops
 from coord.recipes.parts.interfaces import only
-from coord.recipes.parts.paging import ask, read_keys
+from coord.recipes.parts.paging import ask
 from coord.workers.gates.run_reads import AwaitedRun
 from coord.workers.gates.run_states import UNSUCCESSFUL_STATES
 from coord.workers.jobs.families.index import HOLDS_RUN, FamilyKeys
 from coord.workers.jobs.families.membership import run_key
-from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.queries.lookup import read_delayed
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.run import decode_run
 from coord.workers.timetable.intervals import Fired
@@ -61,10 +62,8 @@ async def _has_sleeping_function(job_space: JobSpace, schedule: str, run: Fired)
     prefix = FamilyKeys(job_space.places).entries(family, "open")
     read = ops.get(prefix, prefix=True, value_prefix=HOLDS_RUN, limit=SPAWNED_JOBS_CHECKED)
     entries = (await ask(job_space.client, read)).kvs
-    ids = (JobId.parse(entry.key.removeprefix(prefix).decode()) for entry in entries)
-    keys = [job_space.places.queue(job_id.queue).later + job_id.item.encode() for job_id in ids]
-    jobs = (decode_job(kv.value) for kv in await read_keys(job_space.client, keys) if kv)
-    return any(job and job.is_durable for job in jobs)
+    ids = [JobId.parse(entry.key.removeprefix(prefix).decode()) for entry in entries]
+    return any(job.is_durable for job in (await read_delayed(job_space, ids)).values())
 
 
 async def _has_given_up_lock(job_space: JobSpace, run: Fired) -> bool:
