@@ -17,7 +17,8 @@ Running:
   chore, stepper, release  the steward carries it out, and enqueues the jobs of a stage
   cache, tally             the steward's copy of unfinished pipelines; the job counts of a stage
   gating/, stage_gates     read what the gates of stages wait for; follow it for the steward
-  overlap_lock             lets later runs start while a dead job closes the gate of a run
+  overlap_lock             lets later runs start while the gate of a run needs a person
+  lock_queue               gives that lock to the earliest run that is ready (no I/O)
   starting_stages          checks a stage that opens against the other runs of its period
   other_runs               reads what those runs have done
   items/, job_notes        keep a rerun from repeating effects; tell each job about that

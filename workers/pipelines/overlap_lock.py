@@ -10,7 +10,8 @@ schedule declares an order, with `queue_all` or by waiting for its own runs.
 
 A returning run may share the lock with runs that have not started, because those might always be
 waiting for input. Its key is then marked, and they do not start until it has ended. The runs that
-have passed it become outdated; see `passed_runs`.
+have passed it become outdated; see `passed_runs`. If several runs are ready, the earliest starts
+first; see `lock_queue`.
 """
 
 import msgspec
@@ -28,9 +29,10 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.partition_records import PartitionState
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.pipelines.gating import passed_runs
-from coord.workers.pipelines.gating.blocked_upstream import is_blocked
+from coord.workers.pipelines.gating.blocked_upstream import has_passed_predecessor, is_blocked
 from coord.workers.pipelines.gating.stage_observation import StageObservation
 from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.lock_queue import LockQueue
 from coord.workers.pipelines.plan import find_stages_at_gates
 from coord.workers.pipelines.run import Run, RunState, decode_run
 from coord.workers.pipelines.spec import Pipeline, Stage
@@ -69,15 +71,21 @@ async def plan_lock_change(
     before: Run,
     after: Run,
     observed: dict[str, StageObservation],
+    queue: LockQueue,
 ) -> LockChange:
     """Decide whether the step from `before` to `after` gives up the lock, takes it, or waits."""
-    if not after.schedule or after.may_overlap or after.state is not RunState.RUNNING:
+    needs_lock = after.schedule and not after.may_overlap and after.state is RunState.RUNNING
+    is_affected = needs_lock and (before._lacks_turn or _has_blockable_gate(spec))
+    if is_affected and _has_started(after) and (before._lacks_turn or not _has_started(before)):
+        if await has_passed_predecessor(job_space, spec, before):
+            # Once started, it would hold the lock while it waits for a run that needs the lock.
+            queue.leave(pipeline)
+            return LockChange(must_wait=True)
+        queue.join(pipeline, before)
+        return await _plan_start(job_space, pipeline, before, queue)
+    queue.leave(pipeline)
+    if not is_affected or _has_started(after):
         return LockChange()
-    if not (_has_blockable_gate(spec) or before._lacks_turn):
-        return LockChange()
-    if _has_started(after):
-        is_starting = before._lacks_turn or not _has_started(before)
-        return await _plan_start(job_space, pipeline, before) if is_starting else LockChange()
     is_closed = [
         await _needs_person(job_space, stage, observed.get(stage.name))
         for stage in find_stages_at_gates(spec, after)
@@ -145,13 +153,17 @@ async def _plan_giving_up(job_space: JobSpace, pipeline: str, run: Run) -> LockC
     return LockChange(lacks_lock=True, ops=(ops.delete(lock_key),))
 
 
-async def _plan_start(job_space: JobSpace, pipeline: str, run: Run) -> LockChange:
+async def _plan_start(job_space: JobSpace, pipeline: str, run: Run, queue: LockQueue) -> LockChange:
     """Decide whether a run may open its first stage."""
     prefix = job_space.places.schedule_unique(run.schedule)
     own_key = prefix + pipeline.encode()
     locks, revision = await read_all(job_space.client, prefix, prefix=True)
     others = [kv for key, kv in locks.items() if key != own_key]
     if any(kv.value == RETURNED for kv in others):
+        return LockChange(must_wait=True)
+    # A run that shares the lock was allowed to overlap, and another holder may be waiting for it.
+    is_overlapping = bool(others) and not run._lacks_turn
+    if not is_overlapping and queue.find_first(run.schedule) != pipeline:
         return LockChange(must_wait=True)
     if not run._lacks_turn:
         return LockChange(guards=(unchanged_since(prefix, revision),))

@@ -30,6 +30,7 @@ from coord.workers.pipelines.gating.source_check import check_sources, update_re
 from coord.workers.pipelines.gating.stage_observation import StageObservation
 from coord.workers.pipelines.job_notes import JobNotes
 from coord.workers.pipelines.keys import PipelinePlaces, start_revision
+from coord.workers.pipelines.lock_queue import LockQueue
 from coord.workers.pipelines.overlap_lock import plan_lock_change
 from coord.workers.pipelines.plan import (
     Clear,
@@ -124,6 +125,7 @@ class Stepper:
         self._cancel_requested: dict[str, set[str]] = {}
         self._limited_queues: set[str] = set()
         self._notes = JobNotes(job_space)
+        self._lock_queue = LockQueue(view.mark_changed)
         self._decoded_runs: dict[str, tuple[bytes, Run]] = {}
         """Each pipeline's last run with its encoded form, to avoid decoding it again."""
         self.looks: dict[str, int] = {}
@@ -144,7 +146,11 @@ class Stepper:
             log.error("invalid pipeline in the store", pipeline=pipeline)
         else:
             self._view.invalidate_if_repaired(pipeline, kv, run)
-            await self._step(_Snapshot(pipeline, kv, run, self._view.absent_cancels(pipeline)))
+            try:
+                await self._step(_Snapshot(pipeline, kv, run, self._view.absent_cancels(pipeline)))
+            except Exception:
+                self._lock_queue.leave(pipeline)  # other runs must not wait for a broken one
+                raise
 
     def _decode_cached(self, pipeline: str, value: bytes) -> Run | None:
         if (cached_pair := self._decoded_runs.get(pipeline)) and cached_pair[0] == value:
@@ -197,7 +203,7 @@ class Stepper:
             facts = evolve(facts, held=starts.held)
             new_run = advance(spec, run, facts)
         lock_change = await plan_lock_change(
-            self._job_space, snapshot.id, spec, run, new_run, observations
+            self._job_space, snapshot.id, spec, run, new_run, observations, self._lock_queue
         )
         if lock_change.must_wait:
             starts = evolve(starts, held=frozenset(run.stages))
@@ -593,7 +599,9 @@ class Stepper:
     def _forget(self, pipeline: str) -> None:
         """Drop all cached data of a pipeline that has ended. The store is not changed."""
         self._view.forget(pipeline)
-        self._decoded_runs.pop(pipeline, None)
+        self._lock_queue.leave(pipeline)
+        if decoded := self._decoded_runs.pop(pipeline, None):
+            self._lock_queue.wake_first(decoded[1].schedule)
         self._notes.forget(pipeline)
         self._cancel_requested.pop(pipeline, None)
 

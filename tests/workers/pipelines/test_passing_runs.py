@@ -7,6 +7,7 @@ import pytest
 
 from coord.workers import (
     App,
+    Approval,
     Context,
     Flow,
     Kit,
@@ -174,3 +175,70 @@ def test_the_record_is_written_as_in_the_golden_file():
     run = RunInfo(9, 5, schedule="night")
     _, put = build_return_ops(Places(b"coord/"), "00000000000000070000", run)
     assert GOLDEN.read_bytes().split() == [put.key, SUCCEEDED]
+
+
+class Ledger:
+    """A nightly load that fails on some days, and a pipeline whose second stage can have a gate."""
+
+    def __init__(self, *bad_days):
+        self.app = app = App()
+        self.kit = Kit(app, start="2026-03-01T00:00:00Z", check_failures=False)
+        self.bad_days = {*bad_days}
+        self.read_days = []
+        self.booked_days = []
+
+        @app.periodic("0 2 * * *")
+        @app.job
+        def load(ctx: Context) -> None:
+            if ctx.run.day.day in self.bad_days:
+                raise NoRetry("corrupt file")
+
+        @app.job
+        def read(ctx: Context) -> None:
+            self.read_days.append(ctx.run.day.day)
+
+        @app.job
+        def book(ctx: Context) -> None:
+            self.booked_days.append(ctx.run.day.day)
+
+        self._jobs = read, book
+
+    def release(self, gate=None):
+        read, book = self._jobs
+        ledger = PipelineBuilder("ledger")
+        ledger.stage(book, after=ledger.stage(read, gate=RunDone("load"))(), gate=gate)()
+        self.app.schedule("ledger", "0 3 * * *", ledger.build())
+
+    def repair(self, day):
+        self.bad_days.remove(day)
+        self.app.schedules.run("load", due=date(2026, 3, day), overlap=True)
+        self.kit.advance(seconds=23)
+
+
+def test_repaired_runs_start_oldest_first_and_as_soon_as_the_lock_is_free():
+    ledger = Ledger(1, 2)
+    with ledger.kit as kit:
+        ledger.release(Approval("finance"))
+        kit.advance(days=4, hours=9)  # 3 March waits for its approval, and two days wait behind it
+        ledger.repair(2)
+        ledger.repair(1)
+        for _ in range(5):
+            ledger.app.schedules.signal(
+                "ledger", "finance", due=date(2026, 3, ledger.read_days[-1])
+            )
+            kit.run()
+        assert ledger.booked_days == [3, 1, 2, 4, 5]
+        outdated = ledger.app.schedules.intervals("ledger", outdated=True)
+        assert [run.due.day for run in outdated] == [3]
+
+
+def test_an_order_that_is_declared_after_a_bad_night_causes_no_deadlock():
+    ledger = Ledger(1)
+    with ledger.kit as kit:
+        ledger.release()
+        kit.advance(days=1, hours=2, minutes=50)
+        ledger.release(RunDone("ledger"))
+        kit.advance(minutes=20)
+        assert not ledger.read_days
+        ledger.repair(1)
+        assert ledger.read_days == ledger.booked_days == [1, 2]

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from coord.client import ops
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import ask
-from coord.workers.gates.run_reads import AwaitedRun
+from coord.workers.gates.run_reads import AwaitedRun, RuleVersions, RunHistory
 from coord.workers.gates.run_states import UNSUCCESSFUL_STATES
 from coord.workers.jobs.families.index import HOLDS_RUN, FamilyKeys
 from coord.workers.jobs.families.membership import run_key
@@ -17,7 +17,8 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.lookup import read_delayed
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.run import decode_run
+from coord.workers.pipelines.run import Run, decode_run
+from coord.workers.pipelines.spec import Pipeline
 from coord.workers.timetable.intervals import Fired
 
 RUNS_CHECKED = 8  # the oldest unfinished ones
@@ -41,6 +42,22 @@ async def is_blocked(job_space: JobSpace, schedule: str, pending: Sequence[Await
             if await _has_sleeping_function(job_space, schedule, run):
                 return True
         elif await _has_given_up_lock(job_space, run):
+            return True
+    return False
+
+
+async def has_passed_predecessor(job_space: JobSpace, spec: Pipeline, run: Run) -> bool:
+    """Tell whether a run will wait for a run of its own schedule that has given up its lock.
+
+    That happens if the `RunDone` for its own schedule was added after the other run had started.
+    """
+    if not (run.info and spec.waits_for_runs_of(run.schedule)):
+        return False
+    client, places = job_space.client, job_space.places
+    history = RunHistory(client, places, run.schedule, RuleVersions(client, places))
+    for previous in await history.awaited(run.info) or ():
+        unfinished = None if previous.is_done else previous.run
+        if unfinished and await _has_given_up_lock(job_space, unfinished):
             return True
     return False
 
