@@ -53,14 +53,14 @@ class Sales:
 
         self.upload = upload
 
-    def release(self, gate=None, approval=None, gate_timeout="6h", **options):
+    def release(self, gate=None, approval=None, gate_timeout="6h", overlap="queue_all", **options):
         job = self.app.job_type
         night = PipelineBuilder("nightly")
         gate = gate or all_done("uploads", 2)
         figures = night.stage(job("scan"), gate=gate, gate_timeout=gate_timeout, **options)()
         counts = night.stage(job("count"))(figures.each())
         night.stage(job("publish"), gate=approval)(counts.results())
-        self.app.schedule("nightly", "30 23 * * *", night.build(), overlap="queue_all")
+        self.app.schedule("nightly", "30 23 * * *", night.build(), overlap=overlap)
 
     def send(self, day, **shops):
         for shop, sold in shops.items():

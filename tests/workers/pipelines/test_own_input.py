@@ -147,7 +147,7 @@ def test_none_dead_waits_for_a_dead_job_without_a_partition(sales, hours, remedy
 
 
 def test_a_dead_job_without_a_partition_holds_up_only_its_own_night(sales):
-    sales.release(gate_timeout="3d")
+    sales.release(gate_timeout="3d", overlap="merge")
     dead = kill_job_without_partition(sales)
     sales.send(1, north=10, south=20)
     sales.send(2, north=1, south=2)
