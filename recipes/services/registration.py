@@ -157,6 +157,8 @@ class Registration(Presence):
         stored = await self._read()
         remaining_ms = {} if self._joined_lease == lease else await self._remaining(stored.marks)
         ended = {other for other, left_ms in remaining_ms.items() if left_ms < 0}
+        # The store can keep a session that this process has given up, as after an outage.
+        ended |= {self._joined_lease} - {lease}
         while True:
             value = with_marks(self._value, self._own_marks(stored, lease, ended))
             if stored.kv is None:

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import json
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -86,6 +87,23 @@ async def test_a_new_process_removes_the_sessions_of_dead_ones_from_the_list():
         cluster.advance(by=1)
         async with register(cluster) as new:
             assert set(marks_of(await stored(cluster)).leases) == {survivor.lease, new.lease}
+
+
+@in_loop
+async def test_a_process_does_not_hand_the_key_to_a_session_that_it_has_given_up(monkeypatch):
+    cluster = LocalCluster()
+    async with register(cluster) as process:
+        # As after an outage: the process gives up, but the store still has the lease.
+        (former,) = (each for each in cluster.sessions if each.lease == process.lease)
+        monkeypatch.setattr(former, "close", AsyncMock())
+        former.lost.set()
+
+        async def has_moved():
+            return (await stored(cluster)).lease != former.lease
+
+        await until_async(has_moved)
+        await settle()
+    assert (await cluster.client().get(KEY)).count == 0
 
 
 @in_loop
