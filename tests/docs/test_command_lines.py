@@ -16,6 +16,8 @@ from pathlib import Path
 import click
 import pytest
 
+import coord
+from coord.recipes import Instance, blocking
 from coord.workers import App, Encryption, Flow, Job, State
 from docs.site.commands import commands
 from tests.docs.command_lines import CommandLines, command_lines, parse
@@ -250,6 +252,16 @@ def test_log_ins_can_be_switched_on(lines, own_cluster, monkeypatch):
 @runs("docs/integrations/http-api.md")
 def test_a_program_gets_its_token(lines, own_cluster):
     lines.run()
+
+
+@pytest.mark.integration
+@runs("docs/recipes/registry.md")
+def test_an_instance_can_be_drained(lines, own_cluster):
+    with (
+        coord.connect() as client,
+        blocking.Registry(client).register("search", Instance("10.0.0.7:80")),
+    ):
+        lines.run()
 
 
 @runs(*sorted(UNCLAIMED))

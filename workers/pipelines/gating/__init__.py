@@ -7,6 +7,8 @@ source_check         finds the sources that a run lacks
 expected_sources     estimates from earlier runs which sources a run should have
 missing_sources      the record of the sources that a run lacked
 incomplete_upstream  describes the data that upstream runs lack
+blocked_upstream     tells whether an upstream run must not hold up later runs
+passed_runs          records the runs that have continued after later ones
 approvals            ties an approval to the results that were approved
 approve              checks and stores an approval or a rejection
 outdated             finds the runs whose input has changed since they used it
