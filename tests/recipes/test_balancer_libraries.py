@@ -169,9 +169,8 @@ def test_an_awaited_call_goes_to_the_next_instance_too(dead: str) -> None:
         _ = balancer_of(dead).call(request)
 
 
+@pytest.mark.parametrize("ask", [with_httpx, with_requests, with_urllib, with_aiohttp])
 def test_an_instance_that_keeps_answering_503_is_paused(ask: Ask, alive: list[str]) -> None:
-    if "grpc" in ask.__name__:
-        pytest.skip("gRPC has no HTTP statuses")
     balancer = balancer_of(*alive)
     for _ in range(9):
         with contextlib.suppress(Exception), balancer.calling() as instance:
