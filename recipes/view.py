@@ -41,8 +41,8 @@ from coord.recipes.parts.background_loop import BackgroundLoop
 from coord.recipes.parts.handlers import Handlers
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.threads import is_computing
-from coord.recipes.parts.view_cache import SavedCopy, ViewCache
 lazy from coord.client.concurrency.portal import Portal
+lazy from coord.recipes.parts.view_cache import SavedCopy, ViewCache
 
 STALE_S = 5.0  # members send news every second, and an election takes about two
 _FORKED = "an asyncio view is not updated in a forked process; open a new one there"

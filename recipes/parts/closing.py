@@ -3,8 +3,8 @@
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
-from coord.client.session import Session
 from coord.recipes.parts.interfaces import KeptLease
+lazy from coord.client.session import Session
 
 
 @contextmanager

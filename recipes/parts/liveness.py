@@ -2,8 +2,8 @@
 
 from contextlib import AbstractAsyncContextManager
 
-from coord.client.client import Client
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
+lazy from coord.client.client import Client
 
 
 def liveness_session(

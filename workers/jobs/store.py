@@ -28,7 +28,6 @@ from coord.workers.jobs.operations import (
     bulk_enqueue,
     cancellation,
     enqueue,
-    last_attempts,
     moves,
     purge,
     signals,
@@ -46,6 +45,7 @@ from coord.workers.jobs.queries.tagged import every_tagged
 from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
 from coord.workers.jobs.queries.waits import IndexedOutcome, SharedWaits, collect
 from coord.workers.jobs.states import State, parse_state
+lazy from coord.workers.jobs.operations import last_attempts
 lazy from coord.workers.recovery import retry
 
 LIST_JOBS = 100
