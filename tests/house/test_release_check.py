@@ -1,16 +1,13 @@
-"""`make release-check` passes only if every part has passed for one commit; parts are stand-ins."""
+"""`make release-check` passes only if every part has passed in one run; parts are stand-ins."""
 
 import re
 import runpy
 import signal
 import subprocess
-from collections import Counter
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.extended
 ROOT = Path(__file__).resolve().parents[2]
 SCRIPT = runpy.run_path(str(ROOT / ".ci" / "release_check.py"))
 Part = SCRIPT["Part"]
@@ -29,20 +26,12 @@ class Checkout:
     def shell(self, command):
         subprocess.run(command, shell=True, cwd=self.root, check=True)
 
-    def change(self, path, *, is_fix):
-        trailer = "-m 'Fixes: a lost job'" if is_fix else ""
-        self.shell(f"mkdir -p $(dirname {path}); echo >> {path}; git add .; {COMMIT} {trailer}")
-
     def check(self, parts, *arguments):
         """Return the exit code and the parts that ran; keep what was printed."""
         (ran := self.root / "build" / "ran").write_text("")
         code = SCRIPT["main"](arguments, parts, self.root)
         self.table, self.told = self._capsys.readouterr()
         return code, ran.read_text().split()
-
-    @property
-    def commit(self):
-        return SCRIPT["Check"](self.root).commit[:8]
 
     @property
     def states(self):
@@ -54,14 +43,13 @@ def checkout(tmp_path, capsys):
     return Checkout(tmp_path, capsys)
 
 
-def test_only_what_has_not_passed_runs_again_and_an_earlier_failure_stays_visible(checkout):
-    parts = [noting("a"), noting("b", "test -e build/mended"), noting("c")]
-    assert checkout.check(parts) == (1, ["a", "b", "c"])
-    assert checkout.states == ["passed", "FAILED", "passed"]
-    checkout.shell("touch build/mended")
-    assert checkout.check(parts) == (0, ["b"])
-    assert "earlier failures: 1" in checkout.table
-    assert checkout.check(parts) == (0, [])
+def test_results_of_earlier_runs_do_not_count(checkout):
+    parts = [noting("a", "test ! -e build/changed"), noting("b", "test -e build/changed")]
+    assert checkout.check(parts) == (1, ["a", "b"])
+    assert checkout.states == ["passed", "FAILED"]
+    checkout.shell("touch build/changed")
+    assert checkout.check(parts) == (1, ["a", "b"])
+    assert checkout.states == ["FAILED", "passed"]
 
 
 def test_a_skipped_part_names_its_need_and_does_not_pass(checkout):
@@ -72,98 +60,35 @@ def test_a_skipped_part_names_its_need_and_does_not_pass(checkout):
     assert "1 of 2 parts have passed" in checkout.table
 
 
-def test_chosen_parts_run_in_any_case_and_do_not_stand_for_the_others(checkout):
-    parts = [noting("a"), noting("b", "test ! -e build/broken")]
+def test_chosen_parts_do_not_stand_for_the_others(checkout):
+    parts = [noting("a"), noting("b")]
+    assert checkout.check(parts) == (0, ["a", "b"])
     assert checkout.check(parts, "b") == (3, ["b"])
-    assert checkout.check(parts, "--table") == (3, [])
     assert checkout.states == ["NOT RUN", "passed"]
-    checkout.shell("touch build/broken")
-    assert checkout.check(parts, "b") == (1, ["b"])
     with pytest.raises(SystemExit, match="2"):
         checkout.check(parts, "misspelt")
 
 
-def test_results_count_only_for_their_commit_and_a_clean_tree(checkout):
-    parts = [noting("a", needs_final_commit=True)]
-    assert checkout.check(parts) == (0, ["a"])
+def test_a_tree_with_uncommitted_files_is_refused(checkout):
     checkout.shell("touch stray")
-    assert checkout.check(parts) == checkout.check(parts, "--table") == (2, [])
+    assert checkout.check([noting("a")]) == (2, [])
     assert "stray" in checkout.told
-    checkout.shell(f"git add stray && {COMMIT}")
-    assert checkout.check(parts) == (0, ["a"])
 
 
-def test_a_commit_hides_no_failure_behind_an_older_pass(checkout):
-    parts = [noting("a", "test ! -e build/broken")]
-    checkout.check(parts)
-    checkout.shell(f"touch build/broken; {COMMIT}")
-    checkout.check(parts, "a")
-    checkout.shell(f"rm build/broken; {COMMIT}")
-    assert checkout.check(parts, "--table") == (1, [])
-    assert checkout.check(parts) == (0, ["a"])
-    assert "earlier failures: 1" in checkout.table
-
-
-@pytest.mark.parametrize(
-    ("path", "is_fix", "runs"),
-    [
-        ("tests/test_a.py", False, {"ci": 1}),
-        ("workers/a.py", True, {"ci": 1, "sim": 100, "sim-jobs": 1}),
-        ("coord/wal/a.py", True, {"ci": 1, "sim": 1000, "sim-jobs": 1, "chaos": 1}),
-        (
-            "workers/a.py",
-            False,
-            {"ci": 1, "sim": 1000, "sim-jobs": 10, "chaos": 1, "drill-jobs": 1},
-        ),
-    ],
-)
-def test_a_fix_repeats_a_tenth_of_the_seeds_and_a_feature_everything(checkout, path, is_fix, runs):
-    parts = [
-        replace(part, command=f"f() {{ echo {part.name} ${{2:-1}} >> build/ran; }}; f")
-        for part in SCRIPT["PARTS"]
-        if part.name in ("ci", "sim", "sim-jobs", "chaos", "drill-jobs")
-    ]
-    checkout.check(parts)
-    checkout.change(path, is_fix=is_fix)
-    checkout.change("README.md", is_fix=True)  # it must not hide the commit before it
-    code, ran = checkout.check(parts)
-    counts = [int(word.removeprefix("SEEDS=")) for word in ran[1::2]]
-    assert (code, dict(zip(ran[::2], counts, strict=True))) == (0, runs)
-    assert checkout.check(parts) == (0, [])
-
-
-@pytest.mark.parametrize(("is_fix", "new_seeds"), [(True, "SEEDS=5"), (False, "SEEDS=50")])
-@pytest.mark.parametrize("summary", ["50 seeds, 1 failed", "stopped after 9 seeds"])
-def test_seeds_that_failed_or_did_not_run_are_repeated(checkout, summary, is_fix, new_seeds):
-    failure = f"echo seed 7 FAILED; echo {summary}; false"
-    command = f'f() {{ echo "$@" >> build/ran; [ -e workers ] || {{ {failure}; }}; }}; f'
-    parts = [Part("sim", command, seeds=50)]
-    code, first = checkout.check(parts)
-    assert code == 1
-    checkout.change("workers/a.py", is_fix=is_fix)
-    code, (*repeated, seed, count) = checkout.check(parts)
-    assert repeated == (first if "stopped" in summary else ["SEED=7", "SEEDS=1"])
-    assert (code, count) == (0, new_seeds)
-    assert seed not in first
-
-
-def test_new_seeds_get_the_time_and_a_failure_beyond_their_range_is_repeated(checkout):
-    failure = "echo seed 2000000000 FAILED; echo Traceback; false"
-    command = f'f() {{ echo "$@" >> build/ran; [ -e workers ] || {{ {failure}; }}; }}; f'
-    parts = [Part("sim", command, seeds=50, search_seconds=60)]
-    code, (first, *extent) = checkout.check(parts)
-    assert (code, extent) == (1, ["SEEDS=50", "SEARCH_SECONDS=60"])
-    checkout.change("workers/a.py", is_fix=True)
-    code, (*repeated, _, count, seconds) = checkout.check(parts)
-    assert repeated == [first, "SEEDS=50", "SEED=2000000000", "SEEDS=1"]
-    assert (code, count, seconds) == (0, "SEEDS=5", "SEARCH_SECONDS=6")
+def test_a_commit_repeats_its_seeds_and_the_next_one_gets_new_ones(checkout):
+    parts = [noting("{seed}", "echo seed 7 FAILED: lost; echo 50 seeds in 3 s; false")]
+    first = checkout.check(parts)
+    assert "50 seeds ran; seed 7 FAILED" in checkout.table
+    assert checkout.check(parts) == first
+    checkout.shell(COMMIT)
+    assert checkout.check(parts) != first
 
 
 def test_simulators_run_during_the_drills_and_after_all_other_parts(checkout):
     checkout.shell("mkfifo build/meeting")  # opening it waits for the other side
     parts = [
-        Part("sim", "cat build/meeting >> build/ran; true", seeds=1, search_seconds=1),
-        Part("drill", "echo met > build/meeting", mostly_waits=True),
+        Part("sim", "cat build/meeting >> build/ran; true", is_simulator=True),
+        Part("drill", "echo met > build/meeting", is_drill=True),
         noting("ci"),
     ]
     assert checkout.check(parts) == (0, ["ci", "met"])
@@ -173,22 +98,11 @@ def test_a_refusal_during_the_drills_stops_the_simulators(checkout):
     checkout.shell("mkfifo build/meeting")
     endless = "echo > build/meeting; tail -f /dev/null; true"
     parts = [
-        Part("sim", endless, seeds=1, search_seconds=1),
-        noting("next", seeds=1, search_seconds=1),
-        noting("drill", "cat build/meeting; touch stray", mostly_waits=True),
+        Part("sim", endless, is_simulator=True),
+        noting("next", is_simulator=True),
+        noting("drill", "cat build/meeting; touch stray", is_drill=True),
     ]
     assert checkout.check(parts) == (2, ["drill"])
-    checkout.shell("rm stray")
-    checkout.check(parts, "--table")
-    assert checkout.states == ["INTERRUPTED", "NOT RUN", "INTERRUPTED"]
-
-
-def test_the_budgets_add_up():
-    minutes = Counter()
-    for part in SCRIPT["PARTS"]:
-        kind = "simulators" if part.search_seconds else "drills" if part.mostly_waits else "others"
-        minutes[kind] += part.budget_minutes
-    assert minutes["others"] + max(minutes["simulators"], minutes["drills"]) <= 90
 
 
 def test_flaky_tests_are_listed_in_the_table(checkout):
@@ -196,21 +110,16 @@ def test_flaky_tests_are_listed_in_the_table(checkout):
     assert "FLAKY tests/test_a.py::test_it" in checkout.table
 
 
-@pytest.mark.parametrize(
-    ("change", "undo"), [("touch stray", "rm stray"), (COMMIT, "git reset -q --hard HEAD~")]
-)
-def test_a_part_during_which_the_tree_changes_does_not_count(checkout, change, undo):
+@pytest.mark.parametrize("change", ["touch stray", COMMIT])
+def test_a_part_during_which_the_tree_changes_does_not_count(checkout, change):
     parts = [noting("a", change), noting("b")]
     assert checkout.check(parts) == (2, ["a"])
-    checkout.shell(undo)
-    assert checkout.check(parts, "--table") == (3, [])
-    assert checkout.states == ["INTERRUPTED", "NOT RUN"]
 
 
-def test_an_interrupted_part_cleans_up_and_the_check_continues_there(checkout):
+def test_an_interrupted_part_cleans_up_and_does_not_pass(checkout):
     # A timer interrupts, because the part must not signal the process of other tests.
-    waits = "test -e build/cleaned || { trap 'touch build/cleaned; exit' INT; touch build/up; "
-    parts = [noting("a"), noting("b", waits + "while :; do sleep 1; done; }"), noting("c")]
+    waits = "trap 'touch build/cleaned; exit' INT; touch build/up; "
+    parts = [noting("a"), noting("b", waits + "while :; do sleep 1; done"), noting("c")]
 
     def interrupt(_, frame):
         # Once, and not while the part is still being started.
@@ -228,9 +137,8 @@ def test_an_interrupted_part_cleans_up_and_the_check_continues_there(checkout):
         signal.signal(signal.SIGALRM, alarm)
         signal.signal(signal.SIGINT, stop)
         signal.setitimer(signal.ITIMER_REAL, *timer)
-    assert checkout.states == ["passed", "INTERRUPTED", "NOT RUN"]
+    assert checkout.states == ["passed", "NOT RUN", "NOT RUN"]
     assert (checkout.root / "build" / "cleaned").exists()
-    assert checkout.check(parts) == (0, ["b", "c"])
 
 
 def test_two_checks_do_not_share_a_checkout(checkout):
@@ -242,19 +150,6 @@ def test_variables_cannot_narrow_a_part(checkout, monkeypatch):
     monkeypatch.setenv("SEEDS", "1")
     monkeypatch.setenv("MAKEFLAGS", "-i")
     assert checkout.check([noting("a", 'test -z "$SEEDS$MAKEFLAGS"')]) == (0, ["a"])
-
-
-def test_an_interrupted_run_keeps_its_seeds(checkout, monkeypatch):
-    parts, commands = [Part("a", "echo >> build/ran", seeds=1)], []
-
-    def interrupted(command, *_):
-        commands.append(command)
-        raise KeyboardInterrupt
-
-    with monkeypatch.context() as patch:
-        patch.setitem(SCRIPT["main"].__globals__, "_shell", interrupted)
-        checkout.check(parts)
-    assert checkout.check(parts) == (0, commands[0].split()[-2:])
 
 
 def test_tests_that_the_machine_cannot_run_are_counted(checkout):
