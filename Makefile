@@ -23,15 +23,14 @@ PARALLEL = -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
 # With AT, tests run on a clock that begins at that time.
 AT =
 CLOCK = $(if $(AT),.ci/at-time '$(AT)' )
-# With PASSED, a run leaves out the tests in that file, and adds those that pass.
 # With FAILURES, it records failed tests in that file, and `rerun-failures` gives the verdict.
-SHARED = $(if $(PASSED),--passed=$(PASSED)) $(if $(FAILURES),--failures=$(FAILURES))
-PYTEST = $(CLOCK)$(BIN)/python -m pytest $(PARALLEL) $(SHARED)
-FULL_PYTEST = $(CLOCK)$(FULL_VENV)/bin/python -m pytest $(PARALLEL) $(SHARED) --no-skips
+RECORD_FAILURES = $(FAILURES:%=--failures=%)
+PYTEST = $(CLOCK)$(BIN)/python -m pytest $(PARALLEL) $(RECORD_FAILURES)
+FULL_PYTEST = $(CLOCK)$(FULL_VENV)/bin/python -m pytest $(PARALLEL) $(RECORD_FAILURES) --no-skips
 # The seed that shuffles the tests of `make test-all`; `default` draws one.
 ORDER = 1564669237
 TESTS =
-test coverage: TESTS = --quick
+test coverage: TESTS = --tier quick
 # Tests start thousands of processes. Where this is set, as in most containers, each would compile
 # its imports anew, which takes longer than all else that it does.
 unexport PYTHONDONTWRITEBYTECODE
@@ -41,8 +40,6 @@ FULL_GROUPS := bench etcd-clients web-tests web-services chart-tests
 export PATH := $(PATH):$(CURDIR)/build/programs/bin
 SHELL_SCRIPTS = $(shell grep -rlIE '^.!/.*[/ ](ba)?sh\b' --exclude-dir=node_modules --exclude='*.py' --exclude='*.md' \
     .ci benchmarks coord deploy docs examples simulation tests)
-# Each test process would take half a minute to import all other files.
-EXTENDED_FILES = $(shell grep -rl --include='test_*.py' 'mark\.extended' tests)
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
 CHART := deploy/kubernetes/chart
 NODE_BIN := .ci/console/node_modules/.bin
@@ -115,7 +112,7 @@ build/mermaid/node_modules:
 demo: $(DEMO_VENV)/.stamp ## build a search index on a cluster while the leader and a worker are killed
 	$(DEMO_VENV)/bin/python -m coord.cli demo index $(DEMO_INPUT) $(OPTIONS)
 
-test: bytecode ## run the quick tests; test-all runs all
+test: bytecode ## run the quick tests, or TESTS
 	$(PYTEST) $(TESTS)
 
 check: bytecode lint types ## run linters, type checks, import contracts and house rules
@@ -171,16 +168,12 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/refe
 
 ##@ More tests
 
-test-all: full-environment ## run all tests, or TESTS, and fail on a skip; installs servers and a browser
+test-all: TESTS = -m 'not campaign'
+test-all: full-environment ## run all tests except the campaigns, or TESTS, and fail on a skip; installs servers and a browser
 	$(FULL_PYTEST) --timeout 600 --durations 30 --randomly-seed $(ORDER) $(TESTS)
 
-test-extended: $(VENV)/.stamp ## run the extended tests, which CI leaves out, with CI's rule for failed tests
-	failures=$$(mktemp) && trap 'rm "$$failures"' EXIT && \
-	    $(MAKE) --no-print-directory test-all FAILURES="$$failures" TESTS="-m 'extended and not campaign' $(EXTENDED_FILES)" && \
-	    $(MAKE) --no-print-directory rerun-failures FAILURES="$$failures"
-
-test-campaigns: full-environment ## run the campaigns, which CI leaves out; SEARCH_SECONDS limits each search among them
-	$(FULL_PYTEST) --timeout 2400 --durations 30 -m campaign $(SEARCH_SECONDS:%=--search-seconds %) $(TESTS)
+test-campaigns: full-environment ## run the campaigns, or those in TESTS
+	$(FULL_PYTEST) --timeout 2400 --durations 30 -m campaign $(TESTS)
 
 test-previous: full-environment ## run the previous release's tests that have changed since, or TESTS, against this code
 	$(FULL_VENV)/bin/python -m tests.releases.previous_tests $(PARALLEL) --timeout 600 --randomly-seed $(ORDER) $(TESTS)
@@ -202,9 +195,6 @@ test-keyboard: bytecode ## do every action of the console by keyboard alone; nee
 
 test-openapi: bytecode build/schemathesis/bin/st ## check the HTTP API against its description with Schemathesis, which gets OPTIONS
 	$(BIN)/python -m tests.workers.console.api.conformance build/schemathesis/bin/st $(OPTIONS)
-
-test-web: full-environment ## test only the web integrations, with Wagtail, S3, PostgreSQL, MariaDB and PgBouncer
-	$(FULL_PYTEST) --timeout 900 tests/web
 
 test-celery: $(VENV)/.stamp ## run the integration tests of kombu and Celery on coord and Redis (one hour)
 	$(INSTALL) --group bench pytest-subtests pydantic django $(if $(CELERY),'celery==$(CELERY).*' 'kombu==$(CELERY).*')
@@ -233,7 +223,7 @@ check-console: $(NODE_BIN)/.stamp build/console/.stamp $(VENV)/.stamp ## check f
 format-console: $(NODE_BIN)/.stamp ## format the console's scripts; needs npm
 	$(BIOME) --write
 
-release-check: $(VENV)/.stamp ## run all that a release must pass, or PARTS, and print one table; continues where it stopped
+release-check: $(VENV)/.stamp ## run all that a release must pass, or PARTS, and print one table
 	@$(BIN)/python .ci/release_check.py $(PARTS)
 
 ##@ Simulations and faults
@@ -262,8 +252,8 @@ sim-edits: SEEDS = 2000
 sim-edits: $(VENV)/.stamp ## edit SEEDS (2000) random durable functions between their replays
 	$(BIN)/python -m simulation.edits $(SEED_RANGE)
 
-search: ## search for rare bugs for several hours: all campaigns in full, and all simulators with new seeds
-	$(MAKE) --keep-going test-campaigns sim sim-recipes sim-jobs sim-combinations sim-stories sim-edits \
+search: ## search for rare bugs for several hours: the campaigns, six critical moments, and all simulators with new seeds
+	$(MAKE) --keep-going test-campaigns test-week sim sim-recipes sim-jobs sim-combinations sim-stories sim-edits \
 	    SEED=$(or $(SEED),$$(date +%s))
 
 chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60), and check the history

@@ -1,17 +1,13 @@
-"""Starts the slowest test files first, so that no process is still busy long after the others.
+"""The measured costs of the tests, from which `tiers` chooses what each check runs.
 
-costs.json has the seconds that each slow file takes, and --record-costs updates it. The campaigns
-of a file have an entry of their own, such as "tests/test_sim.py::campaigns".
-Costs never decide whether a test runs.
-
-The option also lists the seconds and the CPU seconds of each test in build/test-costs.tsv.
-A process that a test starts is counted when it has ended, so that of a shared fixture counts for
-the last test that uses it.
+--record-costs updates costs.json for the files that it runs, and lists the cost of every test in
+build/test-costs.tsv. Costs are CPU time, which depends little on what else the machine does.
 """
 
 import json
-import os
+import resource
 from collections import defaultdict
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 import pytest
@@ -21,110 +17,185 @@ from tests import seeds
 ROOT = Path(__file__).parents[1]
 COSTS = ROOT / "tests/costs.json"
 TEST_COSTS = ROOT / "build/test-costs.tsv"
-CAMPAIGNS = "::campaigns"
-LISTED_MIN_S = 5
-UNLISTED_S = {True: 3, False: 1}
-"""The cost of any other file, by whether it has real processes."""
+CHEAP_CPU_S_MAX = 0.8
+
+
+@dataclass
+class FileCost:
+    """What the tests of one file take. A test is cheap unless `costly` lists it."""
+
+    cheap_s: float = 0
+    """The elapsed time of its cheap tests."""
+    simple_functions: int = 0
+    """How many test functions have cheap and simple cases; see `is_simple`."""
+    simple_cpu_s: float = 0
+    """The CPU time of those cases."""
+    costly: dict[str, list[float]] = field(default_factory=dict)
+    """The CPU time and the elapsed time of each other test."""
+
+
+@dataclass
+class Measurement:
+    """What one test has taken, including its fixtures and the processes that it has started."""
+
+    is_simple: bool
+    cpu_s: float = 0
+    elapsed_s: float = 0
+
+
+def is_simple(item):
+    """Return whether a test needs no process, socket or search, and so suits `make test`."""
+    is_search = getattr(item.obj, "is_hypothesis_test", False)
+    return not (is_search or any(map(item.get_closest_marker, ("integration", "campaign"))))
+
+
+def split_id(nodeid):
+    """Return the file of a test, and its name with its case."""
+    file, _, name = nodeid.partition("::")
+    return file, name
 
 
 def read_costs():
-    """Return the seconds of each listed file."""
-    return json.loads(COSTS.read_text())
-
-
-def costly_first(items, suffix=""):
-    """Order tests by the cost of their file, and mix files that wait with files that compute.
-
-    Otherwise, the files with real processes come first. They leave the cores idle while they wait,
-    and overload them when they all start something.
-    """
-    files = dict.fromkeys(map(_file_of, items), False)
-    files |= {_file_of(item): True for item in items if item.get_closest_marker("integration")}
-    listed = read_costs()
-    places = {}
-    for kind, unlisted_s in UNLISTED_S.items():
-        costs = {
-            file: listed.get(file + suffix, unlisted_s) for file in files if files[file] == kind
-        }
-        total_s = sum(costs.values())
-        start_s = 0
-        for file in sorted(costs, key=costs.get, reverse=True):
-            places[file] = (start_s / total_s, -costs[file])
-            start_s += costs[file]
-    return sorted(items, key=lambda item: places[_file_of(item)])
-
-
-def suffix_of(config):
-    """Return what follows the name of a file in the entries for this run."""
-    return CAMPAIGNS if config.option.markexpr == "campaign" else ""
-
-
-def _file_of(test):
-    return test.nodeid.partition("::")[0]
-
-
-def updated(costs, measured):
-    """Return the costs with those of the measured files replaced, and without deleted files."""
-    return {
-        file: round(seconds)
-        for file, seconds in (costs | measured).items()
-        if seconds >= LISTED_MIN_S and (ROOT / file.removesuffix(CAMPAIGNS)).is_file()
-    }
+    """Return the cost of each measured file."""
+    return {file: FileCost(**cost) for file, cost in json.loads(COSTS.read_text()).items()}
 
 
 def write_costs(costs):
-    COSTS.write_text(json.dumps(costs, indent=1, sort_keys=True) + "\n")
+    """Store the costs of the files that still exist, one file on each line."""
+    lines = [
+        f" {json.dumps(file)}: {json.dumps({k: v for k, v in asdict(cost).items() if v})}"
+        for file, cost in sorted(costs.items())
+        if (ROOT / file).is_file()
+    ]
+    COSTS.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+
+
+def summarize(measurements):
+    """Return the cost of a file, given the measurement of each test by its name."""
+    cheap = {name: each for name, each in measurements.items() if each.cpu_s <= CHEAP_CPU_S_MAX}
+    simple = {name: each for name, each in cheap.items() if each.is_simple}
+    return FileCost(
+        cheap_s=round(sum(each.elapsed_s for each in cheap.values())),
+        simple_functions=len({name.partition("[")[0] for name in simple}),
+        simple_cpu_s=round(sum(each.cpu_s for each in simple.values()), 2),
+        costly={
+            name: [round(each.cpu_s, 1), round(each.elapsed_s)]
+            for name, each in sorted(measurements.items())
+            if name not in cheap
+        },
+    )
+
+
+def slowest_first(items, costs):
+    """Order tests by the time of their file, so that no process is busy long after the others.
+
+    Files that wait are mixed with files that compute. Otherwise, those with real processes come
+    first. They leave the cores idle while they wait, and overload them when they all start.
+    """
+    seconds = {}
+    with_processes = set()
+    for item in items:
+        file, name = split_id(item.nodeid)
+        cost = costs.get(file, FileCost())
+        seconds.setdefault(file, max(cost.cheap_s, 1))
+        if name in cost.costly:
+            seconds[file] += cost.costly[name][1]
+        if item.get_closest_marker("integration"):
+            with_processes.add(file)
+    places = {}
+    for files in (with_processes, seconds.keys() - with_processes):
+        total_s = sum(seconds[file] for file in files)
+        start_s = 0
+        for file in sorted(files, key=lambda file: (-seconds[file], file)):
+            places[file] = (start_s / total_s, -seconds[file], file)
+            start_s += seconds[file]
+    return sorted(items, key=lambda item: places[split_id(item.nodeid)[0]])
 
 
 class Recorder:
-    """Records costs and seeds. A test's report carries them to the process that writes."""
+    """Records costs and seeds. A test's report carries them to the process that writes.
+
+    The tests of a file pay equal parts of the fixtures that they share. Otherwise, the test that
+    happens to run first or last would seem costly.
+    """
 
     def __init__(self, config):
         option = config.option
-        is_whole_tier = option.markexpr in ("", "campaign", "not campaign")
-        if option.quick or option.keyword or not is_whole_tier or "::" in "".join(config.args):
+        is_whole = option.markexpr in ("", "not campaign") and "::" not in "".join(config.args)
+        if option.tier or option.keyword or not is_whole:
             raise pytest.UsageError("--record-costs needs whole files")
-        self._seconds = defaultdict(float)
-        self._cpu_seconds = {}
-        self._cpu_at_start = 0.0
+        self._measurements = defaultdict(dict)
+        self._shared_cpu_s = defaultdict(float)
         self._seeds = {}
-        self._skipped = set()
+        self._phase_start = 0.0
+        self._shared_in_phase_s = 0.0
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_logstart(self):
         seeds.found.clear()
-        self._cpu_at_start = _cpu_time()
+        self._phase_start = _cpu_time()
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_makereport(self):
+    def pytest_fixture_setup(self, fixturedef):
+        start = _cpu_time()
+        try:
+            return (yield)
+        finally:
+            if fixturedef.scope != "function":
+                self._shared_in_phase_s += _cpu_time() - start
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_teardown(self, item, nextitem):
+        try:
+            return (yield)
+        finally:
+            if nextitem is None or nextitem.path != item.path:  # the shared fixtures have ended
+                self._shared_in_phase_s = _cpu_time() - self._phase_start
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self, item):
         report = yield
+        now = _cpu_time()
         report.seeds = dict(seeds.found)
-        report.cpu_seconds = _cpu_time() - self._cpu_at_start
+        report.is_simple = is_simple(item)
+        report.shared_cpu_s = self._shared_in_phase_s
+        report.own_cpu_s = now - self._phase_start - self._shared_in_phase_s
+        self._phase_start = now
+        self._shared_in_phase_s = 0.0
         return report
 
     def pytest_runtest_logreport(self, report):
-        self._seconds[report.nodeid] += report.duration
-        if report.skipped:  # it keeps its recorded seeds
-            self._skipped.add(report.nodeid)
-        if report.when == "teardown" and report.nodeid not in self._skipped:
+        if not hasattr(report, "own_cpu_s"):  # its process has crashed
+            return
+        file, name = split_id(report.nodeid)
+        if report.when == "call" and report.passed:
             self._seeds[report.nodeid] = report.seeds
-            self._cpu_seconds[report.nodeid] = report.cpu_seconds
+        if "campaign" not in report.keywords:
+            measurement = self._measurements[file].setdefault(name, Measurement(report.is_simple))
+            measurement.cpu_s += report.own_cpu_s
+            measurement.elapsed_s += report.duration
+            self._shared_cpu_s[file] += report.shared_cpu_s
 
     def pytest_sessionfinish(self, session):
         if hasattr(session.config, "workerinput"):
             return
-        measured = defaultdict(float)
-        for test, seconds in self._seconds.items():
-            measured[test.partition("::")[0] + suffix_of(session.config)] += seconds
-        write_costs(updated(read_costs(), measured))
+        rows = []
+        for file, tests in self._measurements.items():
+            for name, each in tests.items():
+                each.cpu_s += self._shared_cpu_s[file] / len(tests)
+                rows.append((each.cpu_s, each.elapsed_s, each.is_simple, f"{file}::{name}"))
+        measured = {file: summarize(tests) for file, tests in self._measurements.items()}
+        write_costs(read_costs() | measured)
         seeds.write_seeds(self._seeds)
         TEST_COSTS.parent.mkdir(exist_ok=True)
-        with TEST_COSTS.open("w") as file:
-            file.write("cpu_s\tseconds\ttest\n")
-            for test, cpu in sorted(self._cpu_seconds.items(), key=lambda each: -each[1]):
-                file.write(f"{cpu:.2f}\t{self._seconds[test]:.2f}\t{test}\n")
+        with TEST_COSTS.open("w") as listing:
+            listing.write("cpu_s\telapsed_s\tsimple\ttest\n")
+            listing.writelines(
+                "{:.3f}\t{:.3f}\t{}\t{}\n".format(*row) for row in sorted(rows)[::-1]
+            )
 
 
 def _cpu_time():
     """Return the CPU seconds of this process and of its children that have ended."""
-    return sum(os.times()[:4])
+    usages = map(resource.getrusage, (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
+    return sum(usage.ru_utime + usage.ru_stime for usage in usages)

@@ -73,8 +73,8 @@ class FailureRecorder:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self, item):
-        # The markers cover processes that a shared fixture started for an earlier test.
-        self._is_deterministic = not any(map(item.get_closest_marker, ("integration", "foreign")))
+        # The marker covers processes that a shared fixture started for an earlier test.
+        self._is_deterministic = not item.get_closest_marker("integration")
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, call):

@@ -1,38 +1,51 @@
-"""Selects the tests of `make test` by their markers, and lets a complete run skip nothing.
+"""Chooses the tests of each check by their measured costs, and lets a complete run skip nothing.
 
---quick runs the files that are marked `quick`, except for their Hypothesis tests and the tests
-that have one of SLOW_MARKERS. It does not import any other test file.
+    --tier quick   `make test`: each package's cheapest files, and SMOKE_TEST
+    --tier ci      `.ci/run`: all cheap tests, the guarantees, and ALWAYS_IN_CI
 
-CI leaves the tests that have one of RELEASE_MARKERS to the release check, so no guarantee may name
-one. With --search-seconds, each search among the campaigns gets a fixed time; see `Searches`.
-With --passed, several runs share their tests: each leaves out what an earlier one has passed.
+The release check runs everything except the campaigns. A test that has not been measured counts as
+cheap, so CI runs every new test. `costs` has the measurements.
 """
 
 import re
-from collections import Counter
+from collections import defaultdict
 from contextlib import nullcontext
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 import pytest
 
-from tests.costs import Recorder, costly_first, suffix_of
+from tests.costs import ROOT, Recorder, is_simple, read_costs, slowest_first, split_id
 from tests.flaky import FailureRecorder
 from tests.violations import guaranteed
 
 HERE = Path(__file__).parent
 SAMPLE_EVERY = 10
-SEARCH_CASES_MIN = 11
-RELEASE_MARKERS = {"campaign", "extended"}
-SLOW_MARKERS = {"foreign", "integration", "long", *RELEASE_MARKERS}
+QUICK_CPU_S = 44
+"""The budget of `make test`, without the start of pytest and the smoke test."""
+IMPORT_CPU_S = 0.08
+"""What it costs to compile a test file, and to collect it in each of two processes."""
+PACKAGE_FOLDERS = ("tests/coord/", "tests/recipes/", "tests/transport/", "tests/workers/")
+SMOKE_TEST = "tests/integration/test_smoke.py"
+ALWAYS_IN_CI = (
+    SMOKE_TEST,
+    "tests/docs/",
+    "tests/examples/",
+    "tests/house/",
+    "tests/releases/test_going_back.py",
+    "tests/releases/test_rolling_upgrade.py",
+    "tests/releases/test_stored_data.py",
+    "tests/scorecard/",
+    "tests/workers/console/test_every_action.py",
+)
+"""The beginnings of the IDs of the tests that CI runs whatever they cost."""
 # A skip for what no installation can give begins its reason so: root, Linux, IPv6.
 CANNOT = "this machine "
-OUT_OF_TIME = "its search has used its time"
 
 _GUARANTEE = re.compile(r"\[`(test_\w+)`\]\(\.\./\.\./(tests/[\w/]+\.py)\)")
 
 
 def sampled(cases, *marks):
-    """Return the cases of a campaign as parameters; CI runs the first, and every tenth after it."""
+    """Return cases as parameters, all of which are campaigns except every tenth."""
     return [
         pytest.param(
             *(case if isinstance(case, tuple) else [case]),
@@ -42,134 +55,99 @@ def sampled(cases, *marks):
     ]
 
 
-def function_of(nodeid):
-    """Return the file and the name of a test's function."""
-    file, _, name = nodeid.partition("[")[0].partition("::")
-    return file, name
+def package_of(file):
+    """Return the folder of the tests that mirrors a package, such as tests/workers/flows."""
+    return "/".join(PurePosixPath(file).parts[:-1][:3])
 
 
-def has_quick_tests(path):
-    """Return whether a test file or a folder uses the marker, without importing anything."""
-    files = path.rglob("test_*.py") if path.is_dir() else [path]
-    return any(b"mark.quick" in file.read_bytes() for file in files)
+def choose_quick_files(costs):
+    """Divide the budget among the packages, in proportion to their numbers of test functions.
 
-
-class Quick:
-    """Selects the tests of `make test`."""
-
-    @pytest.hookimpl(trylast=True)  # after pytest has excluded build/ and virtual environments
-    def pytest_ignore_collect(self, collection_path):
-        return None if has_quick_tests(collection_path) else True
-
-    @pytest.hookimpl(tryfirst=True)  # Hypothesis parses all imported modules if it finds a test
-    def pytest_collection_modifyitems(self, config, items):
-        config.hook.pytest_deselected(items=[item for item in items if not _is_quick(item)])
-        items[:] = filter(_is_quick, items)
-
-
-def _is_quick(item):
-    is_slow = any(marker.name in SLOW_MARKERS for marker in item.own_markers)
-    is_search = getattr(item.obj, "is_hypothesis_test", False)
-    return item.get_closest_marker("quick") and not (is_slow or is_search)
+    Each package uses its share for the files with the least time for each function. It gets the
+    first of them in any case.
+    """
+    cpu_s = {
+        file: IMPORT_CPU_S + cost.simple_cpu_s
+        for file, cost in costs.items()
+        if cost.simple_functions and file.startswith(PACKAGE_FOLDERS)
+    }
+    packages = defaultdict(list)
+    for file in sorted(cpu_s, key=lambda file: cpu_s[file] / costs[file].simple_functions):
+        packages[package_of(file)].append(file)
+    share_needed = {}
+    for first, *others in packages.values():
+        functions = sum(costs[file].simple_functions for file in (first, *others))
+        share_needed[first] = 0
+        used_s = cpu_s[first]
+        for file in others:
+            used_s += cpu_s[file]
+            share_needed[file] = used_s / functions
+    chosen = {SMOKE_TEST}
+    left_s = QUICK_CPU_S
+    for file in sorted(share_needed, key=share_needed.get):
+        left_s -= cpu_s[file]
+        if left_s >= 0 or not share_needed[file]:
+            chosen.add(file)
+    return chosen
 
 
 class Tiers:
-    """Keeps the tests of guarantees in CI, and orders the files for several processes."""
+    """Selects the tests of a tier, and orders the files for several processes."""
 
-    def __init__(self, guarantees):
+    def __init__(self, tier, guarantees):
         self.guarantees = guarantees
         self.collected = []
-        """The ids of all tests, before any is left out."""
+        """The IDs of all tests, before any is left out."""
+        self._tier = tier
+        self._costs = read_costs()
+        self._quick_paths = set()
+        if tier == "quick":
+            files = [ROOT / file for file in choose_quick_files(self._costs)]
+            self._quick_paths = {path for file in files for path in (file, *file.parents)}
+
+    def pytest_ignore_collect(self, collection_path):
+        """Importing all test files would take longer than the quick tests."""
+        return True if self._quick_paths and collection_path not in self._quick_paths else None
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_call(self, item):
         """Every assertion in the test of a guarantee is a check of that guarantee."""
-        is_guarantee = function_of(item.nodeid) in self.guarantees
-        with guaranteed() if is_guarantee else nullcontext():
+        with guaranteed() if self._is_guarantee(item) else nullcontext():
             return (yield)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_collection_modifyitems(self, config, items):
         self.collected = [each.nodeid for each in items]
-        for item in items:
-            is_guarantee = function_of(item.nodeid) in self.guarantees
-            if is_guarantee and any(map(item.get_closest_marker, RELEASE_MARKERS)):
+        for item in filter(self._is_guarantee, items):
+            if item.get_closest_marker("campaign"):
                 raise pytest.UsageError(f"a guarantee names {item.nodeid}, so CI must run it")
-        yield  # -k and -m take cases away
+        # Before other plugins, because Hypothesis parses all imported modules if it finds a test.
+        if self._tier:
+            is_in_tier = self._is_quick if self._tier == "quick" else self._is_in_ci
+            config.hook.pytest_deselected(items=[item for item in items if not is_in_tier(item)])
+            items[:] = filter(is_in_tier, items)
+        yield
         if hasattr(config, "workerinput"):
-            items[:] = costly_first(items, suffix_of(config))
+            items[:] = slowest_first(items, self._costs)
 
+    def _is_quick(self, item):
+        return item.nodeid.startswith(SMOKE_TEST) or (is_simple(item) and self._is_cheap(item))
 
-class Passed:
-    """Leaves out the tests that a file lists, and adds those that pass."""
+    def _is_in_ci(self, item):
+        is_required = item.nodeid.startswith(ALWAYS_IN_CI) or self._is_guarantee(item)
+        return not item.get_closest_marker("campaign") and (is_required or self._is_cheap(item))
 
-    def __init__(self, file):
-        self._file = file
-        self._passed = set()
-        self._others = set()
+    def _is_cheap(self, item):
+        file, name = split_id(item.nodeid)
+        return file not in self._costs or name not in self._costs[file].costly
 
-    @pytest.hookimpl(trylast=True)
-    def pytest_collection_modifyitems(self, config, items):
-        known = set(self._file.read_text().splitlines() if self._file.exists() else ())
-        config.hook.pytest_deselected(items=[each for each in items if each.nodeid in known])
-        items[:] = [each for each in items if each.nodeid not in known]
-
-    def pytest_runtest_logreport(self, report):
-        if not report.passed:
-            self._others.add(report.nodeid)
-        elif report.when == "call":
-            self._passed.add(report.nodeid)
-
-    def pytest_sessionfinish(self, session):
-        if not hasattr(session.config, "workerinput"):
-            with self._file.open("a") as file:
-                file.writelines(f"{name}\n" for name in sorted(self._passed - self._others))
-
-
-class Searches:
-    """Ends each search among the campaigns when it has used its time.
-
-    A search is a test function with many cases, or a file that tests a simulator. The order is
-    random, so each run takes other cases. A case that failed in its last run is never omitted.
-    """
-
-    def __init__(self, seconds):
-        self._seconds = seconds
-        self._search_of = {}
-        self._used = Counter()
-
-    @pytest.hookimpl(trylast=True)
-    def pytest_collection_modifyitems(self, config, items):
-        failed = config.cache.get("cache/lastfailed", {})
-        tests = [item.nodeid for item in items if item.get_closest_marker("campaign")]
-        cases = Counter(map(function_of, tests))
-        for test in set(tests) - set(failed):
-            if cases[function_of(test)] >= SEARCH_CASES_MIN:
-                self._search_of[test] = function_of(test)
-            elif test.startswith("tests/simulation/"):
-                self._search_of[test] = function_of(test)[0]
-
-    @pytest.hookimpl(tryfirst=True)
-    def pytest_runtest_setup(self, item):
-        search = self._search_of.get(item.nodeid)
-        if search and self._used[search] >= self._seconds:
-            pytest.skip(OUT_OF_TIME)
-
-    def pytest_runtest_logreport(self, report):
-        self._used[self._search_of.get(report.nodeid)] += report.duration
-
-    @pytest.hookimpl(tryfirst=True)
-    def pytest_report_teststatus(self, report):
-        return ("omitted", "", "OMITTED") if _skip_reason(report) == OUT_OF_TIME else None
+    def _is_guarantee(self, item):
+        return split_id(item.nodeid.partition("[")[0]) in self.guarantees
 
 
 def pytest_addoption(parser):
-    parser.addoption("--search-seconds", type=float, help="limit each search among the campaigns")
-    parser.addoption(
-        "--passed", type=Path, help="leave out the tests in this file, and add those that pass"
-    )
+    parser.addoption("--tier", choices=["quick", "ci"], help="run only the tests of this check")
     parser.addoption("--failures", type=Path, help="record failed tests for tests/flaky.py")
-    parser.addoption("--quick", action="store_true", help="run only the tests of `make test`")
     parser.addoption(
         "--record-costs", action="store_true", help="update the costs and seeds of the files run"
     )
@@ -179,15 +157,9 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    page = (HERE.parent / "docs/reference/guarantees.md").read_text()
+    page = (ROOT / "docs/reference/guarantees.md").read_text()
     guarantees = {(file, name) for name, file in _GUARANTEE.findall(page)}
-    config.pluginmanager.register(Tiers(guarantees), "tiers")
-    if config.option.quick:
-        config.pluginmanager.register(Quick())
-    if config.option.passed:
-        config.pluginmanager.register(Passed(config.option.passed))
-    if config.option.search_seconds:
-        config.pluginmanager.register(Searches(config.option.search_seconds))
+    config.pluginmanager.register(Tiers(config.option.tier, guarantees), "tiers")
     if config.option.failures:
         config.pluginmanager.register(FailureRecorder(config.option.failures))
     if config.option.record_costs:
@@ -197,7 +169,7 @@ def pytest_configure(config):
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector):
     report = _refusing_skips((yield), collector.config)
-    if isinstance(collector, pytest.Directory) and collector.config.option.quick:
+    if isinstance(collector, pytest.Directory) and collector.config.option.tier == "quick":
         _begin_elsewhere(report.result, collector.config)
     return report
 
@@ -218,7 +190,7 @@ def pytest_runtest_makereport(item):
 
 def _refusing_skips(report, config):
     reason = _skip_reason(report)
-    is_refused = reason is not None and not reason.startswith((CANNOT, OUT_OF_TIME))
+    is_refused = reason is not None and not reason.startswith(CANNOT)
     if config.option.no_skips and is_refused:
         report.outcome, report.longrepr = "failed", f"skipped under --no-skips: {reason}"
     return report

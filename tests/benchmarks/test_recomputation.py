@@ -7,8 +7,6 @@ from click.testing import CliRunner
 
 from benchmarks.jobs import recompute_costs, unattended_year
 
-pytestmark = pytest.mark.long
-
 
 def store_load(command):
     """Return the requests and the keys read of each measurement of a command."""

@@ -15,7 +15,7 @@ from tests.benchmarks.running import PATIENCE_S, ROOT, outcome_of
 from tests.benchmarks.tiny_runs import NOT_RUN, RUNS, Run
 from tests.tiers import sampled
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 FIGURE = r"-?\d[\d,.]*"
 

@@ -29,7 +29,7 @@ from coord.workers.jobs.keys import Places
 from tests.violations import guaranteed
 from tests.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.integration]
+pytestmark = pytest.mark.integration
 
 QUEUE = kombu.Queue("mail", routing_key="mail")
 
@@ -139,7 +139,6 @@ def messages(client: coord.Client, places: Places) -> int:
     return client.get(Keys(places.space).ready("celery"), prefix=True).count
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_restarted", [False, True])
 @guaranteed()
 def test_beat_sends_each_scheduled_time_of_a_hold_once_after_it(

@@ -2,8 +2,6 @@
 
 import pytest
 
-pytestmark = pytest.mark.quick
-
 
 def test_celery_finds_coord() -> None:
     reason = "Celery is not installed, so nothing in tests/celery runs: pip install celery"

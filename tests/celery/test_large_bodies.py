@@ -25,7 +25,7 @@ from coord.errors import ErrorCode, Refused
 from tests.violations import guaranteed
 from tests.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.integration]
+pytestmark = pytest.mark.integration
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "celery-unsent-1.hex"
 Start = Callable[..., "Popen[bytes]"]
@@ -72,7 +72,6 @@ def wait_until_sent(app: Celery) -> None:
     until(is_over, lambda: f"{len(sent(app))} tasks were sent")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("moment", "header"),
     [("storing", "late"), ("committed", "early"), ("publishing", "early"), ("publishing", "late")],

@@ -16,9 +16,7 @@ from coord.testing.local_cluster import stop
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.foreign,
     pytest.mark.timeout(600),
-    pytest.mark.extended,
 ]
 
 ROOT = Path(__file__).parents[2]

@@ -17,7 +17,6 @@ from tests.celery.canvases import ALL_TASKS, FIRST_TASKS, UNDISTURBED, Site, sen
 from tests.waiting import until
 
 
-@pytest.mark.long
 @pytest.mark.integration
 @pytest.mark.timeout(400)
 def test_canvases_end_as_usual_if_their_first_tasks_end_while_the_store_is_away(tmp_path):

@@ -12,7 +12,7 @@ import pytest
 
 from tests.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 Start = Callable[..., "Popen[bytes]"]
 

@@ -16,8 +16,6 @@ from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Backoff, Every, Limit, Snooze, Waited
 from coord.workers.flows.step_options import step_options
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize(
     ("make", "keyword", "field"),

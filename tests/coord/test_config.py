@@ -11,8 +11,6 @@ from coord.certificates.folder import CertificateFolder
 from coord.config import NodeConfig, cluster_id, member_id, parse_initial_cluster
 from coord.errors import Misuse
 
-pytestmark = pytest.mark.quick
-
 CLUSTER = {"n1": "tcp://127.0.0.1:7411", "n2": "tcp://127.0.0.1:7421"}
 
 

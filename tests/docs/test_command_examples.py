@@ -36,7 +36,7 @@ from tests.docs.stubs import job, steps
 from tests.docs.test_command_lines import LINES, runnable
 from tests.waiting import until
 
-pytestmark = [pytest.mark.usefixtures("isolated"), pytest.mark.integration, pytest.mark.extended]
+pytestmark = [pytest.mark.usefixtures("isolated"), pytest.mark.integration]
 UNCLAIMED = dict.fromkeys(
     line for name in LINES if name.startswith("docs/commands/") for line in runnable(name)
 )

@@ -18,7 +18,6 @@ pytestmark = [
         not all(map(importlib.util.find_spec, ("fastapi", "flask_sqlalchemy", "opentelemetry"))),
         reason="needs the group web-tests",
     ),
-    pytest.mark.extended,
 ]
 UNTYPED_EXAMPLES = {"django_shop"}  # Django has no type information
 EXAMPLES = {

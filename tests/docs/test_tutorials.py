@@ -10,7 +10,7 @@ from coord.testing.local_cluster import free_base_port
 from tests.docs.pages import CHAPTERS, GUIDE, ROOT, TUTORIALS
 from tests.docs.terminal import terminal
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 COPY_AGENT = f"cp '{ROOT}'/examples/fastapi_agent/*.{{py,html}} ."
 
 

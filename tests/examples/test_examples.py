@@ -9,7 +9,7 @@ import pytest
 
 from tests.releases.released_examples import find_changed_examples
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 

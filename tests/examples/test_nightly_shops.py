@@ -13,7 +13,6 @@ import pytest
 from coord.testing.local_cluster import wait_for
 from coord.workers import Kit
 
-pytestmark = pytest.mark.extended
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 BERLIN = ZoneInfo("Europe/Berlin")
 SHOPS = ("north", "south", "west")
@@ -64,7 +63,6 @@ def stored(names):
     return {name: int(Path(name).read_text()) for name in names}, sorted(sent)
 
 
-@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("count", [10, pytest.param(42, marks=pytest.mark.campaign)])
 def test_nights_with_faults_give_what_a_plain_loop_gives(release, count) -> None:
@@ -107,7 +105,6 @@ def test_nights_with_faults_give_what_a_plain_loop_gives(release, count) -> None
 
 
 @pytest.mark.integration
-@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_three_nights_on_real_workers_that_are_killed(release, environment, monkeypatch) -> None:
     monkeypatch.setenv("COORD_ENDPOINTS", environment["COORD_ENDPOINTS"])

@@ -17,7 +17,6 @@ from cryptography import x509
 
 from coord.cli.main import main
 
-pytestmark = pytest.mark.extended
 ROOT = Path(__file__).parents[2]
 CHART = ROOT / "deploy/kubernetes/chart"
 ON = {"enabled": True}

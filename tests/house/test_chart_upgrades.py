@@ -22,7 +22,7 @@ from tests.house.test_chart import (
     rendered,
 )
 
-pytestmark = [needs_helm, pytest.mark.extended]
+pytestmark = needs_helm
 NEXT = {"image": {"tag": "next"}}
 SURVIVOR = {"restore": {"from": "survivor", "member": 1}}
 KINDS = ("StatefulSet", "Pod", "Secret", "Job", "PersistentVolumeClaim", "NetworkPolicy", "Service")

@@ -7,7 +7,7 @@ import pytest
 
 from tests.house.sample_project import create_project, run_pytest
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 PLANTED = """
 import asyncio, subprocess
 from pathlib import Path

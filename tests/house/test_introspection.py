@@ -13,8 +13,6 @@ from coord.recipes import blocking
 from tests.house.blocking_types import ROOT, STUBS
 from tests.house.test_public_api import FACES, LAZY
 
-pytestmark = pytest.mark.extended
-
 
 def public_module(name: str) -> ModuleType:
     """Import a module, or skip the test if it needs an extra that is missing."""

@@ -6,9 +6,6 @@ from itertools import dropwhile, takewhile
 from pathlib import PurePosixPath
 from typing import Any
 
-import pytest
-
-pytestmark = pytest.mark.long  # reading every file
 EMPTY_WORDS = {"util", "utils", "helper", "helpers", "manager", "managers", "misc", "common"}
 SHORT_TEST_NAME = re.compile(r"def test_[^\W_]*_?[^\W_]*\b")
 MAP_ROW = re.compile(r"^ *(\w+/?(?:, \w+/?)*)  +\S", re.MULTILINE)

@@ -7,23 +7,28 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.costs import costly_first
+from tests.costs import FileCost, Measurement, read_costs, slowest_first, summarize
 from tests.house.sample_project import create_project, run_pytest
-from tests.tiers import HERE, has_quick_tests
+from tests.tiers import (
+    ALWAYS_IN_CI,
+    HERE,
+    QUICK_CPU_S,
+    SMOKE_TEST,
+    choose_quick_files,
+    package_of,
+)
 
 SAMPLE = """
 import pytest
-
-pytestmark = pytest.mark.quick
+from tests.tiers import sampled
 
 def test_plain(): ...
-@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.campaign)])
+@pytest.mark.parametrize("seed", sampled(range(3)))
 def test_seeds(seed): ...
-@pytest.mark.long
-def test_long(): ...
-@pytest.mark.foreign
-def test_foreign(): ...
+@pytest.mark.parametrize("size", ["small", "large"])
+def test_sizes(size): ...
 @pytest.mark.integration
+def test_process(): ...
 def test_promise(): ...
 """
 PROPERTY = """
@@ -32,21 +37,22 @@ from hypothesis import given, strategies
 @given(strategies.none())
 def test_property(value): ...
 """
-SLOW_REPORTS = """
-import pytest
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_runtest_makereport(item, call):
-    call.duration = 10 if item.name == "test_long" else 0
-"""
+SAMPLE_COST = {
+    "simple_functions": 3,
+    "costly": {"test_sizes[large]": [2, 2], "test_promise": [9, 9]},
+}
+CHEAP_AND_SIMPLE = {"test_plain", "test_seeds[0]", "test_sizes[small]"}
 
 
 @pytest.fixture
 def project(tmp_path):
     """A project with these plugins, a few tests, their costs and one guarantee."""
     create_project(tmp_path, SAMPLE)
-    (tmp_path / "tests/test_slow.py").write_text("def test_slow(): ...")
-    costs = {"tests/test_it.py": 500, "tests/test_slow.py": 900, "tests/test_deleted.py": 60}
+    costs = {
+        "tests/test_it.py": SAMPLE_COST,
+        "tests/coord/test_it.py": SAMPLE_COST,
+        "tests/docs/test_it.py": {"costly": {"test_page": [9, 9]}},
+    }
     (tmp_path / "tests/costs.json").write_text(json.dumps(costs))
     return tmp_path
 
@@ -58,115 +64,100 @@ def passed(project, *arguments):
 
 
 @pytest.mark.integration
-def test_markers_alone_select_the_quick_tests_and_other_files_are_not_imported(project):
-    (project / "tests/test_unmarked.py").write_text("raise ImportError")
-    (project / "tests/test_it.py").write_text(SAMPLE + PROPERTY)
-    assert sorted(passed(project, "--quick")) == ["test_plain", "test_seeds[0]"]
+def test_the_quick_tests_are_cheap_and_simple_and_no_other_file_is_imported(project):
+    (package := project / "tests/coord").mkdir()
+    (package / "test_unmeasured.py").write_text("raise ImportError")
+    (package / "test_it.py").write_text(SAMPLE + PROPERTY)
+    assert set(passed(project, "--tier=quick")) == CHEAP_AND_SIMPLE
 
 
 @pytest.mark.integration
-def test_the_quick_tests_do_not_search_the_built_site(project):
-    (project / "build/site/examples/test_shop.py").mkdir(parents=True)
-    assert sorted(passed(project, "--quick")) == ["test_plain", "test_seeds[0]"]
+def test_ci_runs_cheap_and_new_tests_and_of_the_costly_ones_only_those_it_must(project):
+    (project / "tests/test_unmeasured.py").write_text("def test_new(): ...")
+    (project / "tests/docs").mkdir()
+    (project / "tests/docs/test_it.py").write_text("def test_page(): ...")
+    others = {"test_process", "test_new", "test_promise", "test_page"}
+    assert set(passed(project, "--tier=ci", "-n1")) == CHEAP_AND_SIMPLE | others
+
+
+def test_the_packages_share_the_budget_and_each_gets_its_best_file():
+    functions = {"a/1": 40, "a/2": 30, "a/3": 20, "b/1": 1, "b/2": 2, "c/1": 39, "c/2": 29}
+    cpu_s = QUICK_CPU_S / 4 - 1
+    costs = {
+        f"tests/coord/{name}": FileCost(simple_functions=count, simple_cpu_s=cpu_s)
+        for name, count in functions.items()
+    }
+    chosen = {f"tests/coord/{name}" for name in ("a/1", "a/2", "b/2", "c/1")}
+    assert choose_quick_files(costs) == chosen | {SMOKE_TEST}
 
 
 def test_every_package_has_quick_tests():
     folders = [HERE / "recipes", HERE / "transport", *HERE.glob("coord/*"), *HERE.glob("workers/*")]
-    tested = [folder for folder in folders if any(folder.rglob("test_*.py"))]
-    assert [folder for folder in tested if not has_quick_tests(folder)] == []
+    tested = {f"tests/{each.relative_to(HERE)}" for each in folders if any(each.rglob("test_*.py"))}
+    assert tested - set(map(package_of, choose_quick_files(read_costs()))) == set()
 
 
-@pytest.mark.integration
-def test_a_complete_run_begins_with_costly_files_and_can_record_costs(project):
-    (project / "tests/test_cheap.py").write_text("def test_cheap(): ...")
-    (project / "tests/conftest.py").write_text(SLOW_REPORTS)
-    ran = passed(project, "--record-costs", "-n1", "-m", "not campaign", "--passed=passed")
-    assert (len(ran), ran[0], ran[-1]) == (7, "test_slow", "test_cheap")
-    assert json.loads((project / "tests/costs.json").read_text()) == {"tests/test_it.py": 30}
-    listed = (project / "build/test-costs.tsv").read_text()
-    assert "\t30.00\ttests/test_it.py::test_long\n" in listed
+def test_the_files_that_the_tiers_name_exist():
+    named = [*ALWAYS_IN_CI, *choose_quick_files(read_costs())]
+    assert [path for path in named if not (HERE.parent / path).exists()] == []
 
 
-@pytest.mark.integration
-def test_campaigns_have_costs_and_an_order_of_their_own(project):
-    slow = "import pytest\n@pytest.mark.campaign\ndef test_long(): ..."
-    (project / "tests/test_cheap.py").write_text(slow)
-    (project / "tests/conftest.py").write_text(SLOW_REPORTS)
-    passed(project, "--record-costs", "-m", "campaign")
-    assert json.loads((project / "tests/costs.json").read_text()) == {
-        "tests/test_cheap.py::campaigns": 30,
-        "tests/test_it.py": 500,
-        "tests/test_slow.py": 900,
+def test_the_cost_of_a_file_lists_its_costly_tests_and_adds_up_the_others():
+    measurements = {
+        "test_cases[1]": Measurement(True, cpu_s=0.25, elapsed_s=1),
+        "test_cases[2]": Measurement(True, cpu_s=0.25, elapsed_s=1),
+        "test_cases[3]": Measurement(True, cpu_s=3, elapsed_s=4),
+        "test_process": Measurement(False, cpu_s=0.5, elapsed_s=5),
     }
-    assert passed(project, "-n1", "-m", "campaign") == ["test_long", "test_seeds[1]"]
+    assert summarize(measurements) == FileCost(7, 1, 0.5, {"test_cases[3]": [3, 4]})
 
 
-def test_files_with_processes_are_spread_among_those_that_compute(monkeypatch):
+SPENDING = """
+import pytest
+from tests import costs
+
+spent = [0]
+costs._cpu_time = lambda: spent[0]
+
+@pytest.fixture(scope="module", autouse=True)
+def shared():
+    spent[0] += 1
+    yield
+    spent[0] += 1
+
+@pytest.mark.parametrize("seconds", [0, 0.1, 0.2, 2])
+def test_spends(seconds):
+    spent[0] += seconds
+"""
+
+
+@pytest.mark.integration
+def test_recording_divides_shared_fixtures_among_tests_and_keeps_the_other_files(project):
+    (project / "tests/test_new.py").write_text(SPENDING)
+    passed(project, "--record-costs", "-n1", "tests/test_new.py")
+    costs = json.loads((project / "tests/costs.json").read_text())
+    assert costs.keys() == {"tests/test_it.py", "tests/test_new.py"}
+    assert costs["tests/test_it.py"] == SAMPLE_COST
+    assert costs["tests/test_new.py"]["simple_cpu_s"] == 1.8
+    assert costs["tests/test_new.py"]["costly"].keys() == {"test_spends[2]"}
+
+
+def test_files_with_processes_are_spread_among_those_that_compute():
     listed = {"real 1": 40, "real 2": 30, "real 3": 30, "pure 1": 20, "pure 2": 20}
-    monkeypatch.setattr("tests.costs.read_costs", lambda: listed)
     items = [
         SimpleNamespace(nodeid=file, get_closest_marker=lambda _, file=file: "real" in file)
         for file in ("unlisted", *sorted(listed))
     ]
-    order = [item.nodeid for item in costly_first(items)]
+    costs = {file: FileCost(cheap_s=seconds) for file, seconds in listed.items()}
+    order = [item.nodeid for item in slowest_first(items, costs)]
     assert order == ["real 1", "pure 1", "real 2", "pure 2", "real 3", "unlisted"]
 
 
-CAMPAIGN = """
-import pytest
-from tests.tiers import sampled
-
-pytestmark = pytest.mark.quick
-
-@pytest.mark.parametrize("seed", sampled(range(12)))
-def test_seeds(seed): ...
-def test_plain(): ...
-def test_needs_an_extra(request):
-    if request.config.option.quick:
-        pytest.skip("needs an extra")
-@pytest.mark.long
-def test_long(): ...
-"""
-
-
 @pytest.mark.integration
-def test_the_quick_tests_the_rest_of_ci_and_the_campaigns_run_each_test_once(project):
-    (project / "tests/test_new.py").write_text(CAMPAIGN)
-    shared = ("tests/test_new.py", "--passed=passed")
-    quick = passed(project, *shared, "--quick", "-n1")
-    assert sorted(quick) == ["test_plain", "test_seeds[0]", "test_seeds[10]"]
-    rest = passed(project, *shared, "-m", "not campaign")
-    assert sorted(rest) == ["test_long", "test_needs_an_extra"]
-    assert len(passed(project, "tests/test_new.py", "-m", "campaign")) == 10
-
-
-SEARCHES = """
-import pytest
-
-pytestmark = pytest.mark.campaign
-
-@pytest.mark.parametrize("seed", range(11))
-def test_search(seed, request):
-    assert seed != 7 or request.config.option.search_seconds
-@pytest.mark.parametrize("case", range(2))
-def test_story(case): ...
-"""
-
-
-@pytest.mark.integration
-def test_a_search_ends_with_its_time_but_repeats_the_case_that_failed(project):
-    (project / "tests/test_it.py").write_text(SEARCHES)
-    assert run_pytest("tests/test_it.py", root=project).returncode
-    ran = passed(project, "tests/test_it.py", "--search-seconds=1e-9", "--no-skips", "-n1")
-    assert ran == ["test_search[0]", "test_search[7]", "test_story[0]", "test_story[1]"]
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("marker", ["campaign", "extended"])
-def test_the_test_of_a_guarantee_cannot_wait_for_a_release(project, marker):
-    marked = SAMPLE.replace("def test_promise", f"@pytest.mark.{marker}\ndef test_promise")
+def test_the_test_of_a_guarantee_cannot_be_a_campaign(project):
+    marked = SAMPLE.replace("def test_promise", "@pytest.mark.campaign\ndef test_promise")
     (project / "tests/test_it.py").write_text(marked)
-    ran = run_pytest("-m", f"not {marker}", root=project)
+    ran = run_pytest("--tier=ci", root=project)
     assert ran.returncode
     assert "a guarantee names tests/test_it.py::test_promise" in ran.stderr
 
@@ -203,7 +194,6 @@ def defined_in(path: Path):
     return [each.name for each in body if isinstance(each, functions) and each.name[:5] == "test_"]
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_complete_run_collects_every_test(request):
     pytest.importorskip("wagtail", reason="needs the environment of `make test-all`")

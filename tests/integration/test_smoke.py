@@ -12,7 +12,7 @@ from coord.workers import RunState, StageState
 from tests.violations import guaranteed
 from tests.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.quick, pytest.mark.integration]
+pytestmark = pytest.mark.integration
 
 APPLICATION = """
 from datetime import date

@@ -1,12 +1,8 @@
 """What Raft implementations got wrong about changing members, each kept from coming back."""
 
-import pytest
-
 from coord.raft.messages import Membership, ProposeMembership
 from simulation.cluster.harness.cores import CoreGroup
 from simulation.cluster.harness.lone_core import ELECTION_TICKS, lone_settings
-
-pytestmark = pytest.mark.quick
 
 
 def group_of(size: int, members: Membership | None = None) -> CoreGroup:

@@ -1,7 +1,5 @@
 """What Raft implementations got wrong about snapshots, each kept from coming back."""
 
-import pytest
-
 from coord.raft.messages import (
     ChunkReceived,
     InstallSnapshot,
@@ -16,8 +14,6 @@ from simulation.cluster.harness.lone_core import (
     HEARTBEAT_TICKS,
     lone_settings,
 )
-
-pytestmark = pytest.mark.quick
 
 
 def behind() -> CoreGroup:

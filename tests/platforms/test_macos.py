@@ -10,7 +10,7 @@ from coord.process.exits import wait_for_exit
 from coord.testing.local_cluster import free_base_port
 from tests.waiting import TIMEOUT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 COORD = ("-m", "coord.cli")
 WORKER = (*COORD, "worker", "start", "-A", "shop:app", "-c", "1")
 HOUR = "3600"

@@ -48,7 +48,6 @@ from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(300),
     pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning"),
 ]

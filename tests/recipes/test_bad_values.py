@@ -16,8 +16,6 @@ from coord.recipes.registry import Instance, Registry
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.testing.hand_timer import HandTimer
 
-pytestmark = pytest.mark.quick
-
 UNREADABLE = [b'{"address":"\xff","message":"\xff"}', b"[" * 200_000, b"nonsense"]
 
 

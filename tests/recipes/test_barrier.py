@@ -10,8 +10,6 @@ from coord.recipes.errors import BarrierFull, NotHolder, SessionLost, StillHeld
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from simulation.cluster.harness.counting_client import CountingClient
 
-pytestmark = pytest.mark.quick
-
 
 async def entering(barrier: DoubleBarrier, session: LocalSession) -> asyncio.Task[Inside]:
     task = asyncio.create_task(barrier.enter(session))

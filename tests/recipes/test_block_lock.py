@@ -128,7 +128,6 @@ def test_threads_can_still_share_the_hold_of_their_session(client: Client) -> No
             assert other.token == hold.token
 
 
-@pytest.mark.long
 def test_jobs_exclude_each_other(client: Client, endpoints: str, tmp_path: Path) -> None:
     (tmp_path / "counting.py").write_text(JOBS)
     variables = os.environ | {"COORD_ENDPOINTS": endpoints}

@@ -16,8 +16,6 @@ from coord.recipes.registry import Instance
 from simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 from tests.waiting import TIMEOUT_S
 
-pytestmark = pytest.mark.quick
-
 NODE = "tcp://node:1"
 
 

@@ -141,7 +141,6 @@ async def test_a_value_is_replaced_only_as_it_was_seen() -> None:
     assert await value.get() == nothing
 
 
-@pytest.mark.long
 @in_loop
 async def test_an_update_that_always_conflicts_raises_contended() -> None:
     client = LocalCluster().client()

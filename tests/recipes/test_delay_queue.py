@@ -13,8 +13,6 @@ from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop
 from coord.workers.testing.hand_timer import HandTimer
 from simulation.cluster.harness.counting_client import CountingClient
 
-pytestmark = pytest.mark.quick
-
 
 class Place:
     """A delay queue, time moved by hand, and movers."""

@@ -2,8 +2,6 @@
 
 import asyncio
 
-import pytest
-
 from coord.protocol.requests import Txn
 from coord.recipes.consumer import Consumer
 from coord.recipes.gates.gate import SizeGate
@@ -11,8 +9,6 @@ from coord.recipes.gates.signal_gate import SignalGate
 from coord.recipes.parts.interfaces import Gate
 from coord.recipes.queue import Queue
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
-
-pytestmark = pytest.mark.quick
 
 
 async def take_all(client: LocalClient, queue: Queue, gate: Gate, count: int) -> list[bytes]:

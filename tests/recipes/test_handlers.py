@@ -10,7 +10,7 @@ from coord.recipes import Config, Latch, Live, Monitor
 from coord.recipes.parts import handlers
 from coord.testing.local import LocalCluster, in_loop, settle
 
-pytestmark = [pytest.mark.quick, pytest.mark.timeout(60)]
+pytestmark = pytest.mark.timeout(60)
 
 
 @in_loop

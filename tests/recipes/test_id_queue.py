@@ -11,8 +11,6 @@ from coord.recipes.id_queue import IdQueue
 from coord.recipes.queue import Queue, QueueSettings
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 
-pytestmark = pytest.mark.quick
-
 
 async def names(client: LocalClient) -> int:
     return (await client.get("q/name/", prefix=True)).count

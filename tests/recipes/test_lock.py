@@ -357,7 +357,6 @@ async def test_a_free_lock_costs_one_round_trip_and_so_does_its_release() -> Non
         assert client.take_counts() == (1, 0, 0)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("waiters", [1, 10, 100, 1000])
 @in_loop
 async def test_a_release_costs_the_same_and_wakes_one_however_many_wait(waiters: int) -> None:

@@ -9,8 +9,6 @@ from coord.protocol.requests import Compact
 from coord.recipes.membership import Group
 from coord.testing.local import LocalCluster, in_loop, settle
 
-pytestmark = pytest.mark.quick
-
 
 @in_loop
 async def test_members_are_listed_in_the_order_they_joined_with_what_they_say() -> None:

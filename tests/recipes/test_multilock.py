@@ -11,8 +11,6 @@ from coord.recipes.lock import Lock
 from coord.recipes.multilock import MultiLock
 from coord.testing.local import LocalCluster, in_loop, settle
 
-pytestmark = pytest.mark.quick
-
 
 @in_loop
 async def test_all_are_held_together_and_released_together() -> None:

@@ -12,7 +12,7 @@ from coord.recipes import blocking
 from coord.testing.local_cluster import free_base_port, started_cluster
 from tests.waiting import TIMEOUT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 
 
 def test_builds_and_consumers_deliver_when_the_cluster_is_back(tmp_path: Path) -> None:

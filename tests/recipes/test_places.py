@@ -8,8 +8,6 @@ from coord import ops
 from coord.recipes import DoubleBarrier, Election, Lock, MultiLock, RWLock, Semaphore, StillHeld
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
-pytestmark = pytest.mark.quick
-
 TAKES = {
     "lock": lambda client: Lock(client, "orders").acquire,
     "write lock": lambda client: RWLock(client, "orders").write,

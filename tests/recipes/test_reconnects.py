@@ -5,8 +5,6 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-import pytest
-
 from coord.client.client import Client
 from coord.client.config.settings import Settings
 from coord.recipes.board import Notice, NoticeBoard
@@ -14,8 +12,6 @@ from coord.recipes.config import Config
 from coord.recipes.monitor import ChangeKind, KeyChange, Monitor
 from coord.recipes.registry import Instance, Registry
 from simulation.cluster.harness.instant_node import InstantDialer, InstantNode
-
-pytestmark = pytest.mark.quick
 
 NODE = "tcp://node:1"
 CHANGES = 40

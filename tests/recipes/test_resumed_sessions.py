@@ -20,8 +20,6 @@ from coord.recipes.lock import Lock
 from coord.recipes.queue import Queue
 from simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
-pytestmark = pytest.mark.quick
-
 NODE = "tcp://node:1"
 
 

@@ -35,9 +35,7 @@ pytest.importorskip("uvicorn")
 pytest.importorskip("fastapi")
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(1500),
-    pytest.mark.extended,
 ]
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "search_service"

@@ -11,8 +11,6 @@ from coord.recipes.config import Config
 from coord.recipes.parts.setting_history import VALUE_BYTES_MAX, Edit, SettingHistory
 from coord.testing.local import LocalCluster, in_loop
 
-pytestmark = pytest.mark.quick
-
 
 async def start_program(client, **options):
     client.cluster.write(Compact((await client.put("other")).revision))

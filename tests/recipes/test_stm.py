@@ -14,8 +14,6 @@ from coord.recipes.stm import Isolation, Transaction, transact
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from simulation.cluster.harness.counting_client import CountingClient
 
-pytestmark = pytest.mark.quick
-
 CHECKED = [each for each in Isolation if each is not Isolation.READ_COMMITTED]
 
 
@@ -229,7 +227,6 @@ async def test_a_transaction_costs_a_round_trip_per_key_plus_one_and_a_rerun_one
     assert client.take_counts() == (1, 0, 0)
 
 
-@pytest.mark.long
 @settings(max_examples=40, deadline=None)
 @given(
     st.sampled_from((Isolation.SERIALIZABLE_SNAPSHOT, Isolation.SERIALIZABLE)),

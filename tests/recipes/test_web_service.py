@@ -23,9 +23,7 @@ httpx = pytest.importorskip("httpx")
 pytest.importorskip("gunicorn")
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(600),
-    pytest.mark.extended,
 ]
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "web_service"

@@ -4,7 +4,7 @@
 
 The tests get only the edits in `changed_tests.toml`. The run fails if a test fails that is not
 listed there, or if a listed test passes. A file that this checkout still has unchanged, together
-with its helpers, runs only if you name it, because CI runs it anyway.
+with its helpers, runs only if you name it, because the release check runs it anyway.
 This file is also the pytest plugin of that run, in which `tests` is the previous release's package.
 """
 

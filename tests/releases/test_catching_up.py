@@ -9,7 +9,7 @@ from coord import ops
 from simulation.chaos.node_fleet import NodeFleet
 from tests.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 NAMES = ("n1", "n2", "n3")
 SHORT_LOG = ("--log-bytes-in-memory", str(2**20), "--snapshot-log-bytes", str(2**22))
 

@@ -19,7 +19,6 @@ from tests.violations import guaranteed
 NAMES = ("n1", "n2", "n3")
 
 
-@pytest.mark.long
 def test_a_snapshot_and_each_entry_of_a_log_replay_to_the_digests_of_their_release(tmp_path):
     release = ROOT / "tests/golden/releases/0.6.0"
     with tarfile.open(release / "full-disk.tar.xz") as archive:
@@ -30,7 +29,6 @@ def test_a_snapshot_and_each_entry_of_a_log_replay_to_the_digests_of_their_relea
 
 
 @pytest.mark.integration
-@pytest.mark.long
 @pytest.mark.timeout(900)
 @guaranteed()
 def test_a_rolling_upgrade_during_an_alarm_loses_nothing(tmp_path, previous_release, monkeypatch):

@@ -6,7 +6,7 @@ import coord
 from simulation.chaos.node_fleet import NodeFleet
 from tests.releases.shop_site import PATIENCE_S, PREVIOUS
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 
 
 @pytest.mark.parametrize("is_borrowed", [False, True])

@@ -13,7 +13,7 @@ from coord.recipes import BlobStore, blocking
 from coord.testing.local_cluster import started_cluster
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 # Receives the newest version, and builds the next.
 PARTICIPANT = """
 import sys

@@ -10,7 +10,7 @@ import coord
 from coord.recipes import blocking
 from coord.testing.local_cluster import started_cluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = pytest.mark.integration
 # Tries the lock for each line of its input, and keeps what it gets.
 CONTENDER = """
 import sys

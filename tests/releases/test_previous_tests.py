@@ -9,8 +9,6 @@ from tests.releases import previous_tests
 from tests.releases.previous_tests import find_problems, find_unchanged, read_listed
 from tests.releases.shop_site import ROOT
 
-pytestmark = pytest.mark.extended
-
 
 def test_only_listed_tests_may_fail_and_they_must():
     results = {"a[1]": False, "a[2]": True, "b[1]": False, "b[2]": False, "c": True, "d": True}
@@ -38,7 +36,6 @@ def test_a_file_is_left_to_ci_only_if_all_that_it_uses_is_unchanged(tmp_path):
     assert find_unchanged(tmp_path / "old", tmp_path / "new") == [Path("tests/a/test_same.py")]
 
 
-@pytest.mark.long
 @pytest.mark.integration
 @pytest.mark.usefixtures("previous_release")  # needs the git history
 @pytest.mark.parametrize("is_planted", [False, True])

@@ -18,7 +18,7 @@ from tests.releases.record_data import SMALL
 from tests.releases.shop_site import PATIENCE_S, PREVIOUS, ROOT, ShopSite
 from tests.violations import guaranteed
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 KEPT_LEVELS = {"member": ("--feature-level", "9"), "worker": ("--format-level", str(OLDEST_LEVEL))}
 PLANTED = (
     'raise NameError("recipt")',

@@ -9,7 +9,7 @@ import coord
 from simulation.chaos.node_fleet import NodeFleet
 from tests.releases.shop_site import ROOT, ShopSite
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = pytest.mark.integration
 RELEASES = sorted(
     (archive.parent for archive in ROOT.glob("tests/golden/releases/*/data.tar.xz")),
     key=lambda folder: tuple(map(int, folder.name.split("."))),

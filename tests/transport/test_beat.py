@@ -1,10 +1,6 @@
 """Periodic work shares wake-ups, and is never later than its period."""
 
-import pytest
-
 from coord.transport.beat import next_beat_ms
-
-pytestmark = pytest.mark.quick
 
 
 def test_timers_that_start_at_different_times_fire_together():

@@ -2,11 +2,7 @@
 
 from typing import Any
 
-import pytest
-
 from coord.transport.send_buffers import SendBuffers
-
-pytestmark = pytest.mark.quick
 
 
 class Queued:

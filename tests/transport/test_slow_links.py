@@ -13,7 +13,7 @@ from tests.contracts.conftest import DIALERS, NODES
 from tests.transport.slow_link import slow_link
 from tests.waiting import TIMEOUT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = pytest.mark.integration
 
 ANY_PORT = "tcp://127.0.0.1:0"
 BYTES_PER_S = 250_000  # 2 Mbit/s

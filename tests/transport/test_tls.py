@@ -8,7 +8,6 @@ import ssl
 import time
 from dataclasses import replace
 
-import pytest
 import zmq
 
 from coord.transport.base import LinkEvent, SendResult
@@ -91,7 +90,6 @@ def test_a_port_that_admits_both_kinds_tells_them_apart(net: Net, authority: Aut
     assert net.refusals == []
 
 
-@pytest.mark.long
 def test_two_hundred_clients_come_at_once(net: Net, authority: Authority) -> None:
     patient = replace(SETTINGS, handshake_ms=60_000)
     node = net.node(authority.member(), settings=patient)

@@ -9,8 +9,6 @@ from coord.transport.settings import TlsFiles
 from tests.transport.certificates import SERVER, Authority
 from tests.transport.tls_net import Net
 
-pytestmark = pytest.mark.quick
-
 Files = Callable[[Authority, Authority], TlsFiles]
 """Makes one side's files, given the right authority and another one."""
 

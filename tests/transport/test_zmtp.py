@@ -14,8 +14,6 @@ from coord.transport.zeromq_channel import ZmqDialer
 from coord.transport.zmtp import NodeTransport, open_node_transport, raise_file_limit
 from tests.waiting import until
 
-pytestmark = pytest.mark.quick
-
 PATIENCE_MS = 60_000.0
 
 

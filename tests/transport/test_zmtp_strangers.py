@@ -105,7 +105,6 @@ FOREIGN = {
 
 @pytest.mark.parametrize("port", ["client", "peer"])
 @pytest.mark.parametrize("kind", FOREIGN)
-@pytest.mark.long
 def test_another_protocol_is_reported_once_and_cut_off(
     node: Node, raw: Callable[[str], network.socket], kind: str, port: str
 ) -> None:

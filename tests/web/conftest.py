@@ -18,7 +18,7 @@ from tests.web.outbox_shop import Shop
 HERE = Path(__file__).parent
 IS_INSTALLED = all(map(importlib.util.find_spec, ("django", "litestar", "sentry_sdk")))
 collect_ignore_glob = ["django_site/*"] if IS_INSTALLED else ["*"]
-collect_ignore = [] if importlib.util.find_spec("wagtail") else ["services"]  # see `make test-web`
+collect_ignore = [] if importlib.util.find_spec("wagtail") else ["services"]  # see `make test-all`
 
 
 @pytest.fixture(scope="module")

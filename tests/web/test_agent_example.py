@@ -14,7 +14,7 @@ from coord.workers import App, State
 from tests.waiting import TIMEOUT_S, until
 from tests.workers.console.chromium import DRIVER, chromium
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples/fastapi_agent"
 TRANSCRIPT = ["Let me check.", "I will refund it.", "Refund order 17?", "You have been refunded."]
 UNRELIABLE_AGENT = '''

@@ -12,9 +12,7 @@ from tests.waiting import until
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(400),
-    pytest.mark.extended,
 ]
 GOLDEN = Path(__file__).parents[1] / "golden" / "django-releases-1.json"
 SETTINGS = """

@@ -28,7 +28,6 @@ def test_starts_and_signals_follow_transactions(manage, tmp_path):
     assert "Ran 19 tests" in (tmp_path / "log").read_text()
 
 
-@pytest.mark.extended
 def test_a_data_migration_can_enqueue_and_an_earlier_enqueue_names_the_remedy(start, tmp_path):
     (tmp_path / "accounts/migrations").mkdir(parents=True)
     (tmp_path / "accounts/migrations/__init__.py").touch()
@@ -105,7 +104,6 @@ def test_a_plain_app_does_not_let_a_transaction_commit_without_its_job(start, tm
     assert start("-c", textwrap.dedent(script)).wait() == 0, (tmp_path / "log").read_text()
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("case", ["loop_in_a_view", "task_after_its_request"])
 def test_a_coroutine_enqueues_although_its_sync_thread_takes_no_calls(start, tmp_path, case):
     script = f"""
@@ -190,7 +188,6 @@ def test_a_plain_app_keeps_its_jobs_if_the_cluster_fails_before_the_commit(start
     assert code == 0, (tmp_path / "log").read_text()
 
 
-@pytest.mark.extended
 def test_a_worker_starts_only_after_the_migration(start, manage, tmp_path):
     script = str(SITE / "manage.py")
     app = "coord.django.backends:default"
@@ -204,7 +201,6 @@ def test_a_worker_starts_only_after_the_migration(start, manage, tmp_path):
     assert start(*worker, **site).wait() == 0, (tmp_path / "log").read_text()
 
 
-@pytest.mark.extended
 def test_a_task_may_have_an_annotation_that_only_type_checkers_know(manage, tmp_path):
     source = """
         from coord.django import get_app, job_options
@@ -221,7 +217,6 @@ def test_a_task_may_have_an_annotation_that_only_type_checkers_know(manage, tmp_
     manage("shell", "-c", "import sys; sys.path += ['.']; import typed")
 
 
-@pytest.mark.extended
 def test_declaring_a_task_opens_no_socket_even_before_django_is_set_up(start, tmp_path):
     script = """
         import sys
@@ -234,7 +229,6 @@ def test_declaring_a_task_opens_no_socket_even_before_django_is_set_up(start, tm
     assert process.wait() == 0, (tmp_path / "log").read_text()
 
 
-@pytest.mark.extended
 def test_a_task_takes_a_rendered_template_and_other_subclasses_of_plain_types(manage):
     script = """
         from django.template import Context, Engine
@@ -274,7 +268,6 @@ def test_a_worker_runs_what_is_there_and_another_process_reads_the_results(manag
     assert (tmp_path / "log").read_text().count("in fail\n") == 1  # its traceback
 
 
-@pytest.mark.extended
 def test_a_hung_task_continues_from_its_checkpoint(manage, tmp_path):
     source = """
         import threading
@@ -298,8 +291,6 @@ def test_a_hung_task_continues_from_its_checkpoint(manage, tmp_path):
     assert "1 done, 1 to be retried" in log
 
 
-@pytest.mark.extended
-@pytest.mark.foreign
 @pytest.mark.parametrize("pool", ["", "pool"])
 def test_jobs_of_all_kinds_continue_after_the_server_has_ended_their_connections(
     start, server, endpoints, tmp_path, pool
@@ -332,7 +323,6 @@ def test_jobs_of_all_kinds_continue_after_the_server_has_ended_their_connections
             assert ended.rowcount >= 2
 
 
-@pytest.mark.extended
 def test_the_checks_run_even_if_nothing_has_imported_a_task(start, tmp_path):
     script = """
         from django.conf import settings

@@ -40,7 +40,6 @@ def test_a_step_is_refused_within_the_transaction_of_an_outer_hook():
     assert "put the transaction into the step" in printed(program)
 
 
-@pytest.mark.foreign
 def test_a_plain_begin_on_mysql_swallows_no_later_job(server):
     pytest.importorskip("pymysql")
     program = f"""

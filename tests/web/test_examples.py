@@ -10,7 +10,7 @@ from coord.testing.local_cluster import free_base_port
 from tests.releases.released_examples import find_changed_examples
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 SHOPS = {
     "django_shop": (
@@ -63,7 +63,6 @@ def test_an_order_is_shipped_by_a_job_in_the_trace_of_its_request(shop, start, t
     assert traces()["order"] == traces()["enqueue default"] == traces()["process default"]
 
 
-@pytest.mark.long
 def test_the_tests_of_the_complete_order_pass(start, tmp_path):
     shutil.copytree(EXAMPLES / "fastapi_shop", folder := tmp_path / "shop")
     code = start("-m", "pytest", "-q", cwd=folder, PYTEST_ADDOPTS="").wait(300)
@@ -71,7 +70,6 @@ def test_the_tests_of_the_complete_order_pass(start, tmp_path):
     assert not (folder / "shop.db").exists()
 
 
-@pytest.mark.long
 def test_the_test_of_the_async_application_passes(start, tmp_path):
     shutil.copytree(EXAMPLES / "fastapi_documents", folder := tmp_path / "documents")
     code = start("-m", "pytest", "-q", cwd=folder, PYTEST_ADDOPTS="").wait(300)
@@ -79,7 +77,6 @@ def test_the_test_of_the_async_application_passes(start, tmp_path):
     assert not (folder / "documents.db").exists()
 
 
-@pytest.mark.long
 def test_the_tests_of_the_search_for_many_customers_pass(start, tmp_path):
     shutil.copytree(EXAMPLES / "customer_search", folder := tmp_path / "search")
     code = start("-m", "pytest", "-q", cwd=folder, PYTEST_ADDOPTS="").wait(300)

@@ -18,9 +18,7 @@ from tests.workers.console.chromium import DRIVER, chromium
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(600),
-    pytest.mark.extended,
 ]
 EXAMPLE = ROOT / "examples/flask_exports"
 

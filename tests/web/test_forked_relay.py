@@ -14,7 +14,6 @@ from tests.waiting import until
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux, which forks"),
 ]
 SHOP = """

@@ -6,7 +6,7 @@ import pytest
 
 from tests.web.pairs import PAIRS, expected
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize(

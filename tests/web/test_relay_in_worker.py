@@ -26,7 +26,7 @@ from coord.workers.service import relay_threads, worker_relay
 from coord.workers.service.worker_process import cancel_task
 from tests.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = pytest.mark.integration
 URL = "postgresql+psycopg://ann:secret@127.0.0.1:1/shop"
 
 
@@ -81,7 +81,6 @@ class Site:
         return len((self._folder / "imports").read_text())
 
 
-@pytest.mark.foreign
 @pytest.mark.parametrize(
     ("kind", "style", "imports"),
     [
@@ -100,7 +99,6 @@ def test_only_connection_code_needs_an_import(start, tmp_path, server, kind, sty
     assert site.imports == imports
 
 
-@pytest.mark.foreign
 @pytest.mark.parametrize(("style", "imports"), [("strict", 1), ("strict-keys", 2)])
 def test_a_strict_application_restricts_its_rows(
     start, tmp_path, server, endpoints, style, imports
@@ -119,7 +117,6 @@ def test_a_strict_application_restricts_its_rows(
         assert app.jobs.find(Outbox(app).find(row.id)).job.unique.startswith("default:")
 
 
-@pytest.mark.foreign
 @pytest.mark.parametrize(("kind", "style"), [("postgresql", "engine"), ("mysql", "url")])
 def test_no_row_is_lost_or_repeated_by_faults(start, tmp_path, server, endpoints, kind, style):
     site = Site(start, tmp_path, server(kind), style)

@@ -34,7 +34,6 @@ from coord.workers import (
 )  # fmt: skip
 from tests.waiting import until
 
-pytestmark = pytest.mark.extended
 WORKER = ("-m", "coord.cli", "worker", "start", "-A", "observed_app", "-c", "1", "--ttl", "2")
 AUTOMATIC = ("-c", "from opentelemetry.instrumentation.auto_instrumentation import run; run()")
 NO_EXPORT = {f"OTEL_{each}_EXPORTER": "none" for each in ("TRACES", "METRICS", "LOGS")}

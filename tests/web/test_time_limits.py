@@ -17,7 +17,7 @@ from coord.workers.outbox.databases import connector, execute
 from tests import shifted_clock
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = pytest.mark.integration
 
 
 class Proxy:

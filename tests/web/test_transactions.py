@@ -15,7 +15,7 @@ from coord.errors import Misuse
 from coord.workers import App, Outbox, Relay, State
 from tests.web.drawn_transactions import run_drawn
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = pytest.mark.integration
 HERE = Path(__file__).parent
 KINDS = pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
 SEEDS = pytest.mark.parametrize("seed", range(int(os.environ.get("TRANSACTION_SEEDS", "1"))))

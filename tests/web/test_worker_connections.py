@@ -11,7 +11,7 @@ from coord.workers.testing.running_worker import ended, result, working
 from coord.workers.worker.children import failure_streaks
 from tests.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.integration, pytest.mark.foreign]
+pytestmark = pytest.mark.integration
 HERE = Path(__file__).parent
 
 

@@ -27,8 +27,6 @@ from coord.workers.worker_registry import (
     send_command,
 )
 
-pytestmark = pytest.mark.quick
-
 PLACES = Places()
 ENTRY = WorkerEntry("w", "host", 1, "1.0", ("default",), 2)
 

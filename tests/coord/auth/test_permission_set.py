@@ -1,12 +1,8 @@
 """Which keys the roles of a user reach together."""
 
-import pytest
-
 from coord.auth.permission_set import PermissionSet, permissions_of_roles
 from coord.auth.places import SYSTEM
 from coord.auth.records import Access, Permission, Role
-
-pytestmark = pytest.mark.quick
 
 
 def _read(key: bytes, end: bytes = b"") -> Permission:

@@ -13,8 +13,6 @@ from coord.wal.spool import Spool
 from tests.coord.backup.one_node import Cluster, faults
 from tests.waiting import TIMEOUT_S
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture
 def archive(tmp_path):

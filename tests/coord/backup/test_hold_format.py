@@ -3,15 +3,11 @@
 import json
 from pathlib import Path
 
-import pytest
-
 from coord.celery.keys import Keys, space_prefix
 from coord.celery.overview import celery_holds
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.fleet.holds import COPY, RESTORE, read_holds
 from coord.workers.jobs.keys import Places
-
-pytestmark = pytest.mark.quick
 
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden" / "holds-1.json").read_text())
 

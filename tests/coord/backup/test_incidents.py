@@ -7,8 +7,6 @@ from coord.backup.description import Listing
 from coord.backup.follower import Follower
 from tests.seeds import find_seed
 
-pytestmark = pytest.mark.long
-
 
 def test_saved_data_is_restored_or_reported_as_lost():
     assert run_incidents(range(10)) == 0

@@ -16,8 +16,6 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.store import JobStore
 
-pytestmark = pytest.mark.quick
-
 
 class Cluster(LocalCluster):
     """A store with the blocking calls that a copy makes."""

@@ -7,8 +7,6 @@ from coord.backup.archive import Archive
 from coord.cli.main import main
 from tests.coord.backup.one_node import Cluster
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize(
     ("options", "is_restored", "is_held"),

@@ -18,8 +18,6 @@ from coord.protocol.backup_position import BackupPosition, Site
 from coord.protocol.requests import MachineStatus
 from tests.coord.backup.one_node import Cluster, faults, objects
 
-pytestmark = pytest.mark.quick
-
 RESERVE_BYTES = 400_000
 
 
@@ -58,7 +56,6 @@ def server(tmp_path, monkeypatch):
     return server
 
 
-@pytest.mark.long
 def test_the_oldest_points_are_deleted_before_the_reserve_is_reached(server):
     for _ in range(30):
         revision = server.write(3)

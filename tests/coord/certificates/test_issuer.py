@@ -11,8 +11,6 @@ from coord.certificates import issuer
 from coord.certificates.certificate import Kind, read_certificate
 from coord.errors import Misuse
 
-pytestmark = pytest.mark.quick
-
 NOW = datetime.now(UTC).replace(microsecond=0)
 AUTHORITY = issuer.make_authority(NOW, 100)
 

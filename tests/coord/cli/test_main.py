@@ -13,8 +13,6 @@ from coord.cli.main import COMMANDS, main
 from coord.protocol.requests import RangeReply
 from coord.version import VERSION
 
-pytestmark = pytest.mark.quick
-
 
 def test_without_a_command_the_help_is_shown(coord_command: Any) -> None:
     result = coord_command()
@@ -109,7 +107,6 @@ def test_every_listed_command_loads() -> None:
         assert name not in COMMANDS or found.name == name
 
 
-@pytest.mark.long
 def test_the_garbage_collector_skips_a_command_s_modules_and_runs_again_afterwards() -> None:
     program = (
         "import gc; from coord.cli import main; main(['get', '--help'], standalone_mode=False);"

@@ -6,8 +6,6 @@ import pytest
 
 from coord.cli.output import Format, Table, print_note, print_result, read_and_print
 
-pytestmark = pytest.mark.quick
-
 
 def unused():
     raise AssertionError("evaluated for another format")

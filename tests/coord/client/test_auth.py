@@ -16,8 +16,6 @@ from coord.protocol import limits
 from coord.protocol.requests import Range, TxnReply
 from tests.coord.client.with_users import NodeClient
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture(autouse=True)
 def quick_passwords(monkeypatch):

@@ -13,8 +13,6 @@ from coord.doctor.members import AsksMembers
 from coord.protocol.waiting_claims import Sources
 from coord.workers.jobs.interfaces import cluster_of, user_of
 
-pytestmark = pytest.mark.quick
-
 
 class Proxy:
     def __init__(self, **methods):

@@ -8,8 +8,6 @@ import pytest
 from coord.client import watchdog
 from coord.testing.local import in_loop
 
-pytestmark = pytest.mark.quick
-
 
 @in_loop
 async def test_watchdog_reports_where_the_loop_was_last_blocked(

@@ -25,8 +25,6 @@ from coord.testing.local import LocalCluster, in_loop
 from coord.workers.pipelines.checks import check
 from coord.workers.worker.telemetry import WorkerCounters
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture
 def roots(tmp_path: Path) -> list[Root]:

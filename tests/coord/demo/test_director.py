@@ -14,8 +14,6 @@ from coord.demo.director import DemoSettings, Director
 from coord.workers.schedules.store import ScheduleStore
 from simulation.jobs.harness.schedule_world import ScheduleWorld, in_world
 
-pytestmark = pytest.mark.quick
-
 
 class Backlog:
     """A mirror for which 1,000 changes are waiting."""

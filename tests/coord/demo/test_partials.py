@@ -3,8 +3,6 @@
 import os
 from pathlib import Path
 
-import pytest
-
 from coord.demo.corpus import Reason
 from coord.demo.keys import Root
 from coord.demo.partials import (
@@ -17,8 +15,6 @@ from coord.demo.partials import (
     write_list,
     write_partial,
 )
-
-pytestmark = pytest.mark.quick
 
 
 def test_a_partial_reads_back_as_written(tmp_path: Path) -> None:

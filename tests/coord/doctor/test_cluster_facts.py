@@ -3,8 +3,6 @@
 import asyncio
 from typing import Any
 
-import pytest
-
 from coord.doctor.cluster_facts import ClockReading, find_cluster_facts
 from coord.doctor.members import Member
 from coord.errors import ErrorCode, Refused, error_from
@@ -12,8 +10,6 @@ from coord.protocol.requests import HashReply, MembersReply, StatusReply
 from coord.testing.local import in_loop, settle
 from coord.workers.testing.hand_timer import HandTimer
 from simulation.jobs.harness.samples import status
-
-pytestmark = pytest.mark.quick
 
 
 class _Cluster:

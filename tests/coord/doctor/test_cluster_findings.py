@@ -20,8 +20,6 @@ from coord.protocol.requests import (
 from coord.version import VERSION
 from simulation.jobs.harness.samples import status
 
-pytestmark = pytest.mark.quick
-
 GIB = 2**30
 HOUR_MS = 3_600_000
 

@@ -12,8 +12,6 @@ from coord.protocol.requests import HashState, Put
 from simulation.jobs.harness.samples import status
 from tests.coord.backup.one_node import Cluster
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture(autouse=True)
 def ten_keys_per_slice(monkeypatch):

@@ -11,8 +11,6 @@ from coord.doctor.members import Member
 from coord.protocol.requests import MemberStatus, PeerStatus, StatusReply
 from simulation.jobs.harness.samples import status
 
-pytestmark = pytest.mark.quick
-
 REFUSED = "request timed out: no node answers: c{0}: connection refused"
 FROZEN = "request timed out: no node answers: c{0}: connected, but no answer within 1900 ms"
 

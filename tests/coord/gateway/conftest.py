@@ -59,7 +59,7 @@ def fresh_gateway(tmp_path: Path) -> Iterator[str]:
         yield address
 
 
-@pytest.fixture(params=["gateway", pytest.param("etcd", marks=pytest.mark.foreign)])
+@pytest.fixture(params=["gateway", pytest.param("etcd", marks=pytest.mark.integration)])
 def address(request: pytest.FixtureRequest) -> str:
     """Return the address of a gateway, then that of etcd."""
     return str(request.getfixturevalue(request.param))

@@ -14,7 +14,7 @@ from tests.coord.gateway.beside_etcd import differences
 from tests.coord.gateway.servers import running_gateway
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.foreign, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 
 @pytest.mark.campaign
@@ -47,7 +47,6 @@ def test_make_mirror_copies_an_etcd_whose_snapshot_is_refused(fresh_etcd, fresh_
             copying.kill()
 
 
-@pytest.mark.long
 def test_a_gateway_of_three_members_is_never_behind_its_own_writes(fresh_etcd, tmp_path):
     with (
         started_cluster(tmp_path, nodes=3) as cluster,

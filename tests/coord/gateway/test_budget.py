@@ -2,12 +2,8 @@
 
 import asyncio
 
-import pytest
-
 from coord.gateway.caller import Budget
 from coord.testing.local import in_loop, settle
-
-pytestmark = pytest.mark.quick
 
 
 @in_loop

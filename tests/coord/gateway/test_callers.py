@@ -15,8 +15,6 @@ from coord.gateway.callers import Callers
 from coord.gateway.faults import Code, Fault
 from coord.gateway.member import Member
 
-pytestmark = pytest.mark.quick
-
 _TTL_MS = 3_600_000
 
 
@@ -127,7 +125,6 @@ def test_many_who_log_in_at_once_as_one_user_wait_for_one_check() -> None:
     asyncio.run(use())
 
 
-@pytest.mark.long
 def test_thousands_of_users_may_log_in_at_once() -> None:
     async def use() -> None:
         users = Gateway().callers

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.integration, pytest.mark.foreign]
+pytestmark = pytest.mark.integration
 
 
 @pytest.mark.filterwarnings("ignore")  # its own; what counts here is whether it gets on

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.integration, pytest.mark.foreign, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 KEYS = r"""
 put k/a 1

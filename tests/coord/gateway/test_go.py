@@ -12,13 +12,10 @@ GOPATH = Path("/usr/share/gocode")  # where Debian's golang-etcd-server-dev puts
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.foreign,
-    pytest.mark.long,
     pytest.mark.skipif(
         not (shutil.which("go") and (GOPATH / "src/go.etcd.io/etcd/clientv3").exists()),
         reason="Go or etcd's packages for it are not installed",
     ),
-    pytest.mark.extended,
 ]
 
 

@@ -11,8 +11,6 @@ from coord.gateway.messages import Message, methods_of
 from coord.gateway.rpc.services import Call
 from coord.testing.local import in_loop
 
-pytestmark = pytest.mark.quick
-
 
 class Sent:
     """What is written to a client."""

@@ -11,8 +11,6 @@ from coord.gateway.rpc.maintenance import Maintenance
 from coord.protocol.requests import MachineStatus, StatusReply
 from coord.testing.local import in_loop
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize("alarm", [0, 1, 2])
 @in_loop

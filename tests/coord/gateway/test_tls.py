@@ -24,7 +24,7 @@ from tests.coord.gateway.servers import running_gateway
 from tests.coord.gateway.streams import refusal
 from tests.waiting import TIMEOUT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 
 @pytest.fixture(scope="module")

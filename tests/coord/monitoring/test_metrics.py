@@ -1,12 +1,9 @@
 """Values written down as Prometheus reads them."""
 
-import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from coord.monitoring.histogram import Histogram
 from coord.monitoring.metrics import Kind, Metric, metrics_page, read_metrics
-
-pytestmark = pytest.mark.quick
 
 TIMES = Histogram((0.5, 1.0))
 for _time in (0.1, 0.7, 9.0):

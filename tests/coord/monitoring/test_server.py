@@ -20,8 +20,6 @@ from coord.monitoring.server import HttpServer, Query, Response
 from coord.transport.settings import TlsFiles
 from tests.waiting import TIMEOUT_S
 
-pytestmark = pytest.mark.quick
-
 
 def fail(query: Query) -> Response:
     raise ValueError("a fault of ours")
@@ -109,7 +107,6 @@ def test_handler_error_gets_a_response_and_is_reported(
     assert "a fault of ours" in capfd.readouterr().err
 
 
-@pytest.mark.long
 def test_half_requests_do_not_keep_others_out_for_long(served: HttpServer) -> None:
     address, before = host_and_port(served.address), set(threading.enumerate())
     halves = [

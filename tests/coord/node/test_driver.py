@@ -54,8 +54,6 @@ from coord.store.scan import FrozenScan
 from coord.store.state_machine import Store
 from simulation.cluster.harness.lone_node import CLUSTER, WRITER, LoneNode
 
-pytestmark = pytest.mark.quick
-
 
 def _read(lone: LoneNode, *ops: ReadOp, serializable: bool = False) -> tuple[Reply, ...]:
     (reply,) = lone.ask(ReadFrame(3, serializable, ops))

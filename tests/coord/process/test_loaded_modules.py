@@ -8,8 +8,6 @@ import pytest
 from coord.process import loaded_modules
 from coord.process.loaded_modules import list_lazy_names, list_module_names, skip_loaded_modules
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture(autouse=True)
 def nothing_skipped(monkeypatch):

@@ -14,8 +14,6 @@ from coord.process.rich_console import EscapingConsole
 from coord.process.terminal import clear_screen
 from coord.workers.worker.telemetry import WorkerLog
 
-pytestmark = pytest.mark.quick
-
 TEXT = "Zoë\x1b]0;title\x9b2J"
 
 

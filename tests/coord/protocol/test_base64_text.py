@@ -4,8 +4,6 @@ import pytest
 
 from coord.protocol.base64_text import decode_base64
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize("text", ["+/8=", "-_8="])
 def test_both_alphabets_give_the_same_bytes(text):

@@ -1,7 +1,5 @@
 """Asking first, then standing."""
 
-import pytest
-
 from coord.protocol.ids import NodeId
 from coord.raft.messages import (
     Append,
@@ -15,8 +13,6 @@ from coord.raft.messages import (
     VoteReply,
 )
 from simulation.cluster.harness.lone_core import CLUSTER, ELECTION_TICKS, LoneCore, entries_of
-
-pytestmark = pytest.mark.quick
 
 
 def test_silent_leader_triggers_a_pre_vote_before_an_election() -> None:

@@ -29,8 +29,6 @@ from simulation.cluster.harness.lone_core import (
     lone_settings,
 )
 
-pytestmark = pytest.mark.quick
-
 
 def test_a_restored_node_is_a_follower_of_nobody() -> None:
     core = LoneCore(log=[1, 2], term=4, vote=2, commit=1, base=(5, 1)).core

@@ -19,8 +19,6 @@ from coord.raft.messages import (
 )
 from simulation.cluster.harness.lone_core import CLUSTER, ELECTION_TICKS, LoneCore, entries_of
 
-pytestmark = pytest.mark.quick
-
 
 def ack(prev: int, match: int, term: int = 3) -> AppendReply:
     return AppendReply(CLUSTER, 2, 1, term, prev, match)

@@ -1,7 +1,5 @@
 """Leading: what is sent, what commits, who is counted, when to stop."""
 
-import pytest
-
 from coord.protocol.ids import LogIndex, NodeId
 from coord.raft.messages import (
     Append,
@@ -25,8 +23,6 @@ from simulation.cluster.harness.lone_core import (
     HEARTBEAT_TICKS,
     LoneCore,
 )
-
-pytestmark = pytest.mark.quick
 
 
 def propose(lone: LoneCore, *payloads: bytes) -> int:

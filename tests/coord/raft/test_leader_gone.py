@@ -12,8 +12,6 @@ from coord.raft.messages import (
 )
 from simulation.cluster.harness.lone_core import ELECTION_TICKS, LoneCore
 
-pytestmark = pytest.mark.quick
-
 MISSED_TICKS = 4  # a heartbeat is due after 2
 
 

@@ -5,8 +5,6 @@ import pytest
 from coord.raft.messages import AppendReply, HeartbeatReply, VoteReply
 from coord.raft.promises import Promises
 
-pytestmark = pytest.mark.quick
-
 
 def ack(match: int, to: int = 2, term: int = 1) -> AppendReply:
     return AppendReply(7, to, 1, term, 0, match)

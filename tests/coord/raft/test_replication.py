@@ -1,12 +1,8 @@
 """The stream to a follower: window, batches, probes, and mending what was lost."""
 
-import pytest
-
 from coord.raft.messages import Append, AppendReply, HeartbeatReply, Message, Propose
 from coord.raft.progress import ProgressState
 from simulation.cluster.harness.lone_core import HEARTBEAT_TICKS, LoneCore
-
-pytestmark = pytest.mark.quick
 
 
 def settled(**settings: int) -> LoneCore:

@@ -5,8 +5,6 @@ import pytest
 from coord.raft.messages import Heartbeat, PreVote, PreVoteReply, Role, Vote, VoteReply
 from simulation.cluster.harness.lone_core import CLUSTER, ELECTION_TICKS, LoneCore
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize(
     ("last_index", "last_term", "granted"),

@@ -25,8 +25,6 @@ from coord.server_setup import writer
 from coord.server_setup.layout import USERS, Machine
 from coord.testing.local_cluster import free_base_port
 
-pytestmark = pytest.mark.quick
-
 REPOSITORY = Path(__file__).resolve().parents[3]
 
 
@@ -108,7 +106,6 @@ def test_a_repetition_keeps_every_edit_and_adds_what_is_missing(machine, first):
     }
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("option", "file"),
     [
@@ -163,7 +160,6 @@ def test_lost_data_never_become_an_empty_store(machine, first):
     assert "initial-cluster" not in read_settings(str(machine.settings("n1")), "serve")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("words", "cause"),
     [

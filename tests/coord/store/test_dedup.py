@@ -19,8 +19,6 @@ from coord.protocol.requests import (
 from coord.store.dedup import Writer, freeze_writer
 from simulation.cluster.harness.feed import Feed
 
-pytestmark = pytest.mark.quick
-
 WRITER = 77
 
 

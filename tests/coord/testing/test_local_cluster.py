@@ -3,11 +3,7 @@
 import subprocess
 import sys
 
-import pytest
-
 from coord.testing.local_cluster import free_base_port
-
-pytestmark = pytest.mark.quick
 
 CHOOSE_FROM = """
 import sys

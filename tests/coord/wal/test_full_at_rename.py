@@ -13,8 +13,6 @@ from coord.wal.identity import Identity
 from coord.wal.interfaces import SnapshotSaved
 from coord.wal.snapshot_files import SnapshotFiles
 
-pytestmark = pytest.mark.quick
-
 
 def save(files, index):
     """Save a snapshot with one new part file, and all earlier ones."""

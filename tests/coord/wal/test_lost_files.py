@@ -25,8 +25,6 @@ from simulation.cluster.harness.logs import (
 from simulation.cluster.machines.damage import copy_of, damage
 from simulation.cluster.machines.disk import SimulatedDisk
 
-pytestmark = pytest.mark.quick
-
 SEEDS = range(60)
 FIRST = segment_name(1)
 
@@ -61,7 +59,6 @@ def start(disk):
     return list(wal.recovered.entries)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("harm", FileDamage)
 def test_a_start_finds_everything_or_is_refused(harm):
     refused = 0
@@ -73,7 +70,6 @@ def test_a_start_finds_everything_or_is_refused(harm):
     assert refused > len(SEEDS) // 2
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("harm", FileDamage)
 def test_a_running_log_names_every_file_that_would_prevent_its_next_start(harm):
     for seed in SEEDS:
@@ -85,7 +81,6 @@ def test_a_running_log_names_every_file_that_would_prevent_its_next_start(harm):
             wal.check()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("harm", FileDamage)
 def test_salvaged_log_has_no_gap_and_its_loss_is_known(harm):
     salvaged = 0

@@ -8,7 +8,6 @@ import contextlib
 import errno
 from random import Random
 
-import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
@@ -16,8 +15,6 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from simulation.cluster.harness.log_driver import LogDriver, raw_snapshot
 from simulation.cluster.harness.logs import entry, meta, write
 from simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
-
-pytestmark = pytest.mark.quick
 
 SEEDS = st.integers(0, 2**32)
 

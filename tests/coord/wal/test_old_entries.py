@@ -24,8 +24,6 @@ from simulation.cluster.harness.logs import (
 from simulation.cluster.machines.damage import damage_kept_segment
 from simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
 
-pytestmark = pytest.mark.quick
-
 FILES = attrs.evolve(TINY_FILES, kept_bytes_min=1 << 20)
 
 

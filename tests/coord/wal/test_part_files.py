@@ -8,8 +8,6 @@ import pytest
 from coord.errors import Corruption
 from coord.wal.part_files import OpenPartFile
 
-pytestmark = pytest.mark.quick
-
 
 def test_an_unreadable_part_file_is_named_as_damaged():
     file = Mock(read=Mock(side_effect=OSError(errno.EIO, "Input/output error")))

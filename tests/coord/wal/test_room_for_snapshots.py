@@ -7,8 +7,6 @@ from coord.raft.messages import ChunkReceived, SnapshotInstalled
 from simulation.cluster.harness.feed import Feed
 from tests.coord.store.on_disk import OnDisk, meta_of
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture
 def snapshot():

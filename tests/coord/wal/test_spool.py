@@ -12,8 +12,6 @@ from coord.protocol.requests import Put
 from coord.raft.messages import Entry, EntryKind
 from coord.wal.spool import Spool
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).parents[2] / "golden/wal/spool-1.hex"
 CLUSTER, NAME = 0xC0, "c0-9-12"
 FRAME = WriteFrame(5, 1, 1, (Put(b"key", b"value"),))

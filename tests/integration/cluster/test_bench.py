@@ -10,7 +10,7 @@ import pytest
 
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 
 @pytest.fixture(scope="module")

@@ -25,7 +25,7 @@ from coord.workers.worker.worker import Worker
 from simulation.cluster.actors.users import apply_change, user_ops, users_on
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 TTL_MS = 2_000
 BLOCK_S = 3.5

@@ -10,7 +10,7 @@ from benchmarks.etcd.compare_etcd import missing
 from coord.testing.local_cluster import free_base_port
 from tests.benchmarks.running import PATIENCE_S, outcome_of
 
-pytestmark = [pytest.mark.integration, pytest.mark.foreign, pytest.mark.long]
+pytestmark = pytest.mark.integration
 
 
 @pytest.mark.campaign

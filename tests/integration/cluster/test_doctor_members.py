@@ -25,7 +25,7 @@ from simulation.chaos.node_fleet import NodeFleet, started_fleet
 from tests.host_warnings import doctor_findings
 from tests.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 HEALTHY = ["note workers: no workers are running"]
 
 

@@ -17,9 +17,7 @@ from tests.small_disks import SmallDisks, is_refused
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(900),
-    pytest.mark.extended,
 ]
 THREE = ("n1", "n2", "n3")
 PATIENCE_S = 200

@@ -8,7 +8,7 @@ import pytest
 
 from coord.testing.local_cluster import started_cluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 PROGRAM = """
 import sys

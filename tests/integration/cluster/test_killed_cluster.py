@@ -9,7 +9,7 @@ from coord.recipes import blocking
 from simulation.chaos.node_fleet import started_fleet
 from tests.releases.shop_site import PATIENCE_S, PREVIOUS, ROOT, ShopSite
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
 
 
 def test_waiting_work_ends_as_if_the_cluster_had_not_been_killed(tmp_path):

@@ -21,7 +21,7 @@ from tests.transport.slow_link import slow_link
 from tests.violations import guaranteed
 from tests.waiting import TIMEOUT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 # Runs in every process, and records which code has sent or received its messages.
 WITNESS = """

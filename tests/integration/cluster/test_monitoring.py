@@ -21,7 +21,7 @@ from simulation.chaos.node_fleet import NodeFleet
 from tests.host_warnings import HOST_WARNING
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 
 @pytest.fixture

@@ -70,7 +70,6 @@ def test_a_backup_begins_a_new_cluster_and_running_programs_continue(site: Site)
     site.check(machines)
 
 
-@pytest.mark.extended
 def test_members_survive_a_dead_machine_a_lost_disk_and_a_move(site: Site) -> None:
     machines = site.found()
     with site.connect(machines.values()) as client:
@@ -93,7 +92,6 @@ def test_members_survive_a_dead_machine_a_lost_disk_and_a_move(site: Site) -> No
     site.check(machines.values())
 
 
-@pytest.mark.extended
 def test_a_machines_own_store_enters_a_cluster_that_grows_and_shrinks(site: Site) -> None:
     first, second = site.machine("n1"), site.bare_machine("n2")
     saved = str(first.root / "own.snap")
@@ -126,7 +124,6 @@ def test_a_machines_own_store_enters_a_cluster_that_grows_and_shrinks(site: Site
     site.check([second])
 
 
-@pytest.mark.extended
 def test_the_container_file_makes_a_member_that_counts_as_healthy(site: Site) -> None:
     machine = site.bare_machine("n1")
     steps = [line.split(" ", 1) for line in (DEPLOY / "Containerfile").read_text().splitlines()]
@@ -173,7 +170,6 @@ def last_release(tmp_path: Path) -> Path:
     return folder
 
 
-@pytest.mark.extended
 def test_members_are_updated_one_by_one_under_load(site: Site, last_release: Path) -> None:
     machines = [site.machine(name) for name in ("n1", "n2", "n3")]
     for machine in machines:

@@ -15,7 +15,7 @@ from tests.integration.servers import Host
 from tests.waiting import until
 from tests.workers.alerts.inboxes import http_inbox
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(600), needs_helm]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600), needs_helm]
 
 
 def test_the_alerts_container_logs_in_and_reports_an_approval(tmp_path):

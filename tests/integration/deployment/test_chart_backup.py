@@ -16,7 +16,7 @@ from simulation.chaos.node_fleet import started_fleet
 from tests.house.test_chart import ON, needs_helm, only, rendered
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, needs_helm]
+pytestmark = [pytest.mark.integration, needs_helm]
 
 VALUES = {
     "backup": {"claim": "backups", "continuous": ON | {"keySecret": "key", "interval": "0.1s"}},

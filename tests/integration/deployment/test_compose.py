@@ -27,10 +27,8 @@ from tests.workers.alerts.inboxes import http_inbox
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(600),
     pytest.mark.skipif(shutil.which("docker-compose") is None, reason="needs docker-compose"),
-    pytest.mark.extended,
 ]
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 IMAGE = (DEPLOY / "Containerfile").read_text()

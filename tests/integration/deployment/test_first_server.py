@@ -20,10 +20,8 @@ from tests.integration.servers import Host
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(900),
     pytest.mark.skipif(sys.platform != "linux", reason="this machine has one loopback address"),
-    pytest.mark.extended,
 ]
 WAIT = "import shop, sys; print(shop.app.handle({!r}).result(timeout=120))"
 

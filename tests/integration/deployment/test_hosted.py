@@ -22,10 +22,8 @@ from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(300),
     pytest.mark.skipif(sys.platform != "linux", reason="this machine runs no Linux containers"),
-    pytest.mark.extended,
 ]
 PAGE = (GUIDE / "hosted.md").read_text()
 START = f"bash {ROOT}/deploy/hosted/start.sh"

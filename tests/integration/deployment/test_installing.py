@@ -18,7 +18,7 @@ import pytest
 
 from coord.testing.local_cluster import started_cluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 ROOT = Path(__file__).resolve().parents[3]
 OWN = ("workers", "recipes", "transport")

@@ -10,7 +10,7 @@ from tests.integration.machines import Machine, Site, site
 
 __all__ = ["site"]
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 
 def invite(member: Machine, new: Machine, *options: str) -> list[str]:

@@ -34,9 +34,7 @@ from tests.waiting import until
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(2400),
-    pytest.mark.extended,
 ]
 
 

@@ -26,7 +26,7 @@ from tests.integration.real_machines import (
 from tests.releases.shop_site import PREVIOUS_COMMIT
 from tests.violations import guaranteed
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(2400)]
 
 
 def installs_last_release(reader: Reader) -> RealMachine:

@@ -12,9 +12,7 @@ from tests.workers.alerts.inboxes import http_inbox
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(600),
-    pytest.mark.extended,
 ]
 
 

@@ -15,10 +15,8 @@ from tests.waiting import until
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(900),
     pytest.mark.skipif(sys.platform != "linux", reason="this machine has one loopback address"),
-    pytest.mark.extended,
 ]
 
 

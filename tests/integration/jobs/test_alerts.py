@@ -22,9 +22,7 @@ from tests.workers.console.served import serving
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.timeout(1200),
-    pytest.mark.extended,
 ]
 SHOP = """
 import os, time

@@ -13,7 +13,6 @@ from simulation.chaos.jobs.plan import Plan
 from tests.violations import guaranteed
 
 
-@pytest.mark.long
 @pytest.mark.integration
 @pytest.mark.timeout(900)  # above the three waits of `settle_s`, so that a failure has a report
 @guaranteed()

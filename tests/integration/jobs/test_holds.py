@@ -10,7 +10,7 @@ import coord
 from coord.testing.local_cluster import stop
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = pytest.mark.integration
 
 SHOP = """
 from coord.workers import App

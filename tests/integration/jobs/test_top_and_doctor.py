@@ -15,7 +15,7 @@ import pytest
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from tests.host_warnings import doctor_findings
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 COORD = (sys.executable, "-m", "coord.cli")
 
 

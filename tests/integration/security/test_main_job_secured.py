@@ -19,7 +19,7 @@ from tests.transport.certificates import Authority, authority
 
 __all__ = ["authority"]
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = pytest.mark.integration
 
 ALL = Permission(Access.READWRITE, b"\0", b"\0")
 

@@ -23,8 +23,6 @@ from simulation.cluster.actors.users import apply_change, user_ops, users_on
 from tests.waiting import until
 from tests.workers.console.served import serving
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.integration
 @pytest.mark.usefixtures("as_ann")

@@ -27,7 +27,7 @@ from coord.workers import (
 from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 RELEASED = json.loads((Path(__file__).parents[2] / "golden/roles-0.4.json").read_text())
 SHOP = """

@@ -18,7 +18,7 @@ from coord.server_setup.layout import USERS
 from coord.testing.local_cluster import started_cluster, stop
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 PASSWORD = generate_password()
 SHOP = """
 from coord.workers import App, Hooks

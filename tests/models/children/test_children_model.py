@@ -14,8 +14,6 @@ from tests.models.children.scenarios import CELLS, NEW_CODE, Scenario
 from tests.models.children.world import World
 from tests.tiers import sampled
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture(autouse=True)
 def quiet_log():
@@ -48,7 +46,6 @@ def find_broken_rules(scenario, measures):
     return [rule for rule, is_broken in rules.items() if is_broken]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("cell", sampled([" ".join(cell) for cell in CELLS]))
 def test_a_run_keeps_the_rules(cell):
     scenario = Scenario.draw(*cell.split(), 0)
@@ -62,7 +59,6 @@ def test_a_broken_child_is_recycled_once_after_five_minutes():
     assert (measures.starts, measures.warnings) == (1, set())
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kind", ["plain", "siblings", "busy-async"])
 @pytest.mark.parametrize("fault", ["restart", "poison"])
 def test_no_job_dies_of_an_outage_of_an_hour_that_breaks_its_child(kind, fault):
@@ -70,14 +66,12 @@ def test_no_job_dies_of_an_outage_of_an_hour_that_breaks_its_child(kind, fault):
     assert find_broken_rules(scenario, World(scenario).run()) == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("fault", ["restart", "release+expired"])
 def test_the_text_of_errors_changes_nothing(fault):
     scenario = Scenario("plain", "lock", fault, 0, "quiet", None, False, 1, 600)
     assert World(scenario, disguise=lambda _: "Error").run() == World(scenario).run()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("hook", "fault", "kind"),
     [("none", "release+expired", "recycling"), ("database", "outage", "child_wait")],
@@ -86,7 +80,6 @@ def test_a_child_that_cannot_be_replaced_is_reported(hook, fault, kind):
     assert kind in World(lone_job("siblings", hook, fault, lasts_s=900)).run().warnings
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("fault", "processes"), [("bad-job", 4), (NEW_CODE, 3)])
 def test_children_start_for_a_burst_and_end_after_it(fault, processes):
     scenario = lone_job("mixed", "none", fault)
@@ -95,7 +88,6 @@ def test_children_start_for_a_burst_and_end_after_it(fault, processes):
     assert measures.processes == processes
 
 
-@pytest.mark.long
 def test_recyclings_that_do_not_help_are_reported(monkeypatch):
     monkeypatch.setattr("tests.models.children.world.LAST_JOB_S", 2500.0)
     measures = World(Scenario("plain", "none", "outage", 0, "quiet", 5, False, 1, 3600)).run()
@@ -135,7 +127,6 @@ PLANTED_BUGS = {
 }
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("rule", PLANTED_BUGS)
 def test_the_model_finds_a_planted_bug(rule, monkeypatch):
     monkeypatch.setattr(*PLANTED_BUGS[rule])
@@ -151,7 +142,6 @@ PLANTED_BUGS_OF_DEMAND = {
 }
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("rule", PLANTED_BUGS_OF_DEMAND)
 def test_the_model_finds_a_planted_bug_in_children_on_demand(rule, monkeypatch):
     fault, *planted = PLANTED_BUGS_OF_DEMAND[rule]

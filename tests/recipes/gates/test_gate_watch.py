@@ -16,8 +16,6 @@ from coord.recipes.queue import Queue
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.testing.hand_timer import HandTimer
 
-pytestmark = pytest.mark.quick
-
 
 @asynccontextmanager
 async def running(watch: GateWatch) -> AsyncIterator[asyncio.Task[None]]:

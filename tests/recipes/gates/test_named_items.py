@@ -2,15 +2,11 @@
 
 import asyncio
 
-import pytest
-
 from coord.recipes.consumer import Consumer
 from coord.recipes.gates.conditions import Present
 from coord.recipes.gates.gate import Gate
 from coord.recipes.id_queue import IdQueue
 from coord.testing.local import LocalCluster, in_loop, settle
-
-pytestmark = pytest.mark.quick
 
 
 @in_loop

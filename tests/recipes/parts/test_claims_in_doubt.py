@@ -9,8 +9,6 @@ from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.idle import IdleLine
 from coord.testing.local import LocalCluster, in_loop, settle
 
-pytestmark = pytest.mark.quick
-
 
 async def claimer_with_one_item():
     client = LocalCluster().client()

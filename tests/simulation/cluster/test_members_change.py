@@ -9,8 +9,6 @@ from simulation.cluster.faults import ChangeWish, Fault, MemberAction, PowerLoss
 from simulation.cluster.violation import Violation
 from simulation.cluster.world import World
 
-pytestmark = pytest.mark.extended
-
 
 def _run(swarm: Swarm, *plan: Fault, seed: int = 1) -> World:
     world = World(seed, swarm)

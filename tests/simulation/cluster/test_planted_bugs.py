@@ -32,8 +32,6 @@ from simulation.cluster.violation import Violation
 from simulation.cluster.world import World
 from tests.seeds import find_seed
 
-pytestmark = pytest.mark.extended
-
 
 def _notices(run: Callable[[int], Outcome], seeds: int, said: str = ".", first: int = 0) -> None:
     find_seed(range(first, first + seeds), lambda seed: re.search(said, run(seed).failure))
@@ -151,7 +149,6 @@ def test_a_watch_that_skips_a_revision_when_it_falls_behind_is_noticed(
     _notices(_whole, 30, "reliable")
 
 
-@pytest.mark.long
 @pytest.mark.timeout(1200)
 def test_commit_by_counting_entries_of_older_terms_is_noticed(
     monkeypatch: pytest.MonkeyPatch,

@@ -20,7 +20,6 @@ from simulation.cluster.violation import Violation
 from simulation.cluster.world import World
 from tests.seeds import find_seed
 
-pytestmark = pytest.mark.extended
 _CALM = Swarm(fault_ms=1_500.0, clients=2, snapshot_log_bytes=96 * 1024)
 _FULL = DiskFull(LEADER, END_MS)
 _SLOW = SlowDisk(LEADER, END_MS, 1_500.0)

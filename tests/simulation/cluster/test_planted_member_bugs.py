@@ -27,8 +27,6 @@ from simulation.cluster.violation import Violation
 from simulation.cluster.world import World
 from tests.seeds import find_seed
 
-pytestmark = pytest.mark.extended
-
 
 def _failure(seed: int, character: dict[str, Any]) -> str:
     luck = Schedule(seed).stream("plan")

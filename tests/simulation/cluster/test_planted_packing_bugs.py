@@ -10,7 +10,6 @@ from simulation.cluster.faults import Crash, Fault, Swarm
 from simulation.cluster.violation import Violation
 from simulation.cluster.world import World
 
-pytestmark = pytest.mark.extended
 _FORGETFUL = Swarm(
     fault_ms=2_500.0, history_revisions=8, snapshot_log_bytes=6 * 1024, think_ms=8.0, packs=True
 )
@@ -34,7 +33,6 @@ def test_a_write_that_leaves_its_key_packed_is_noticed(monkeypatch: pytest.Monke
         _run_worlds()
 
 
-@pytest.mark.long
 def test_a_lease_that_ends_without_its_packed_keys_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -1,10 +1,6 @@
 """Virtual time: order, streams of luck, the trace."""
 
-import pytest
-
 from simulation.cluster.schedule import Schedule, Trace
-
-pytestmark = pytest.mark.quick
 
 
 def test_things_happen_in_order_of_time_and_then_of_asking() -> None:

@@ -35,8 +35,6 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
     assert len(uncovered(totals)) < len(uncovered({})) / 2
 
 
-@pytest.mark.extended
-@pytest.mark.long
 @pytest.mark.parametrize(
     "seed",
     [
@@ -79,7 +77,6 @@ def test_rare_outcomes_that_are_right_pass_the_checks(seed: int) -> None:
     assert run_seed(seed).failure == ""
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "seed",
     [
@@ -106,17 +103,14 @@ def test_a_rerun_may_be_rejected_only_for_an_unfinished_child(monkeypatch):
     assert run_seed(seed).failure == ""
 
 
-@pytest.mark.long
 def test_a_job_that_was_taken_and_then_cancelled_meets_its_start_deadline() -> None:
     assert run_seed(50260232).failure == ""
 
 
-@pytest.mark.long
 def test_a_debounced_job_can_be_replaced_while_a_worker_has_taken_its_left_entry() -> None:
     assert run_seed(732033).failure == ""
 
 
-@pytest.mark.long
 def test_a_spawn_is_delayed_only_briefly_for_a_stage_that_has_just_begun_to_wait() -> None:
     assert run_seed(89971722).failure == ""
 
@@ -164,9 +158,7 @@ def test_a_failing_seed_is_printed_with_its_replay(monkeypatch: pytest.MonkeyPat
     assert "replay: python -m simulation.jobs.combinations --seed 3 " in observations.output
 
 
-@pytest.mark.extended
 @pytest.mark.integration
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_seed_gives_the_same_run_in_any_process(seed: int, outcomes) -> None:
     process = subprocess.run(

@@ -8,7 +8,6 @@ from coord.workers.worker.running import isolation
 from simulation.jobs.costs.run import simulate
 from simulation.jobs.costs.scenarios import SCENARIOS, Scenario
 
-pytestmark = pytest.mark.extended
 BY_NAME = {each.name: each for each in SCENARIOS}
 
 

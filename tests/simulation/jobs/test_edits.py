@@ -19,8 +19,6 @@ from simulation.edits.campaign import CaseResult, play, shrink
 from simulation.edits.patches.campaign import play_patches
 from simulation.edits.programs import EDITS, HARMLESS, Case, Statement, draw_case, walk
 
-pytestmark = pytest.mark.quick
-
 DROP = Record(Kind.RESOLUTION, Status.DONE)
 TIMEOUT = Statement(1, "timeout", "x", 5)
 LOOP = Statement(2, "loop", items="ab", body=[Statement(3, "wait", "x", 3)])
@@ -30,7 +28,6 @@ def seeds(edit: str, count: int) -> range:
     return range(EDITS.index(edit), count * len(EDITS), len(EDITS))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("edit", EDITS)
 def test_each_case_is_right_or_suspended(edit: str) -> None:
     decisions = {seed: play(draw_case(seed)) for seed in seeds(edit, 14)}
@@ -38,7 +35,6 @@ def test_each_case_is_right_or_suspended(edit: str) -> None:
     assert (CaseResult("suspended") in decisions.values()) == (edit not in HARMLESS)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("edit", "owner", "name", "planted"),
     [
@@ -132,7 +128,6 @@ def test_identical_waits_keep_their_results_when_a_step_is_moved_past_them() -> 
     assert play(Case("move", False, old, new, 4, {6: "x"}, None)) == CaseResult("right")
 
 
-@pytest.mark.long
 def test_patched_functions_do_what_the_model_does():
     assert set(map(play_patches, range(25))) == {CaseResult("right"), CaseResult("suspended")}
 

@@ -5,8 +5,6 @@ import pytest
 from coord.workers.jobs.families import index, stops
 from simulation.jobs.combinations.job_trees import run_trees
 
-pytestmark = pytest.mark.long
-
 
 @pytest.mark.parametrize("seed", range(6))
 def test_the_counts_add_up_and_nothing_starts_after_a_stop(seed):

@@ -12,7 +12,6 @@ from simulation.jobs.campaign import run_seed
 from simulation.recipes import campaign
 from simulation.recipes.player import ProcessBehaviour
 
-pytestmark = [pytest.mark.long, pytest.mark.extended]
 SEEDS = range(1, 3)
 SWARM = Swarm(nodes=1, fault_ms=1_500.0, drift=(1.0,), clients=0, history_revisions=2_000)
 FAULTS = {

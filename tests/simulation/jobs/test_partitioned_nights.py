@@ -8,7 +8,6 @@ from coord.workers.jobs.queries import newer_jobs
 from coord.workers.pipelines.gating import outdated
 from simulation.jobs.combinations.partitioned_nights import run_partitioned
 
-pytestmark = pytest.mark.long
 NEWEST = newer_jobs.PartitionPosition(is_recorded=True, was_requeued=False, newer=frozenset())
 
 

@@ -7,8 +7,6 @@ from coord.workers.pipelines.items.comparison import Comparison
 from coord.workers.pipelines.other_runs import OtherRuns
 from simulation.jobs.combinations.payout_nights import run_payouts
 
-pytestmark = pytest.mark.long
-
 
 @pytest.mark.parametrize("seed", [*range(5), 666])
 def test_each_payee_gets_the_approved_amount_or_the_day_is_reported(seed):

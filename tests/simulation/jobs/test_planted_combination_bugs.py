@@ -27,7 +27,6 @@ from simulation.jobs.combinations.run import run_seed
 from tests.seeds import find_seed
 from tests.tiers import sampled
 
-pytestmark = [pytest.mark.long, pytest.mark.extended]
 Plant = Callable[[pytest.MonkeyPatch], None]
 
 

@@ -23,7 +23,6 @@ from simulation.jobs.combinations.repairs import run_gated, run_repairs
 from tests.seeds import find_seed
 from tests.tiers import sampled
 
-pytestmark = [pytest.mark.long, pytest.mark.extended]
 _SEEDS = 600  # searched if the known seed of a mistake no longer finds it
 Plant = Callable[[pytest.MonkeyPatch], None]
 
@@ -51,7 +50,6 @@ def test_a_night_whose_upload_was_taken_for_a_straggler_still_runs(seed: int) ->
     assert run_gated(seed).failure == ""
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [778675964, 778675996])
 def test_a_report_runs_if_a_retry_has_overtaken_the_upstream_backfill(seed):
     assert run_gated(seed).failure == ""

@@ -8,8 +8,6 @@ from coord.workers.pipelines.replacement import Replacement
 from simulation.jobs.combinations.reviewed_nights import run_reviewed
 from tests.seeds import find_seed
 
-pytestmark = [pytest.mark.long, pytest.mark.extended]
-
 
 @pytest.mark.parametrize("seed", [0, 1, 264, 430353463, 469641606, 469641723])
 def test_each_result_is_right_or_reported(seed):

@@ -14,7 +14,6 @@ from simulation.jobs.schedule_programs import SCHEDULES
 from simulation.recipes.campaign import run_seed
 from tests.seeds import find_seed
 
-pytestmark = pytest.mark.extended
 _SEEDS = range(4)
 _MORE_SEEDS = range(40)
 

@@ -127,8 +127,6 @@ def _cut_workers_off(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
-@pytest.mark.extended
-@pytest.mark.long
 def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def end(*args: Any) -> PendingTxn:
         return PendingTxn((), end_held(*args).ops)
@@ -191,7 +189,6 @@ def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
     _notices("was made twice", "jobs", 20)
 
 
-@pytest.mark.long
 def test_durable_functions_keep_their_promises() -> None:
     outcome = run_seed(10, ["durable functions"])
     assert outcome.failure == ""

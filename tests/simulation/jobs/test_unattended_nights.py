@@ -6,8 +6,6 @@ from coord.workers.schedules.scheduler import approval_waits
 from coord.workers.schedules.scheduler.recomputation import loop, reruns
 from simulation.jobs.combinations.unattended_nights import run_unattended
 
-pytestmark = pytest.mark.long
-
 
 @pytest.mark.parametrize("seed", range(8))
 def test_every_result_becomes_right_without_an_operator(seed):

@@ -10,8 +10,6 @@ from coord.workers.pipelines import data_versions
 from simulation.jobs.combinations.versioned_nights import run_versioned
 from tests.releases.shop_site import extract_previous
 
-pytestmark = pytest.mark.long
-
 
 @pytest.fixture(scope="module")
 def previous(tmp_path_factory):

@@ -45,8 +45,6 @@ from simulation.recipes.journal import (
 from simulation.recipes.queue_checks import QueueLog
 from simulation.recipes.random_source import EPOCH_MS
 
-pytestmark = pytest.mark.quick
-
 
 class _Log:
     """Revisions 2, 3, ... one step each, seen 100 ms apart."""

@@ -50,8 +50,6 @@ from simulation.recipes.actor import Actor
 from simulation.recipes.campaign import parts_named, run_seed
 from tests.seeds import find_seed
 
-pytestmark = pytest.mark.extended
-
 
 def _failure(seed: int, name: str, without: str = "") -> str:
     """Run one part, without one of its programs."""

@@ -36,7 +36,6 @@ def test_a_few_seeds_keep_every_promise() -> None:
     assert {name for name in common if totals[name] == 0} == set()
 
 
-@pytest.mark.long
 def test_nobody_waits_for_a_build_that_was_only_attempted():
     assert run_seed(1, parts_named(["build"])).failure == ""
 

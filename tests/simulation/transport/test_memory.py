@@ -8,8 +8,6 @@ from coord.transport.base import LinkEvent, SendResult
 from simulation.cluster.schedule import Schedule
 from simulation.transport.memory import FaultRates, MemoryNetwork, MemoryPeers
 
-pytestmark = pytest.mark.quick
-
 
 class Net:
     """A network on its own time."""

@@ -6,15 +6,11 @@ import signal
 import socket
 import textwrap
 
-import pytest
-
 from coord.testing.local_cluster import wait_for
 from coord.workers import App, Job, State
 from tests.waiting import until
 from tests.web.test_django import SITE
 from tests.web.test_telemetry import WORKER, lines
-
-pytestmark = pytest.mark.extended
 
 
 def test_a_task_that_is_cut_off_by_a_deploy_does_not_begin_again(

@@ -18,8 +18,6 @@ from tests.waiting import until
 from tests.web.outbox_shop import DRIVERS
 from tests.web.test_databases import KINDS
 
-pytestmark = pytest.mark.extended
-
 
 def relay_with_two(shop, database):
     relays = [Relay(shop.outbox, database, every=0.01) for _ in range(2)]

@@ -3,16 +3,12 @@
 import re
 from datetime import timedelta
 
-import pytest
-
 from coord.testing.local import in_loop
 from coord.workers import AnyOf, App, AsyncKit, PipelineBuilder, ProblemStore, RunTime, all_done
 from coord.workers.alerts.check import run_check
 from coord.workers.alerts.monitor import Monitor, MonitorSettings
 from tests.workers.alerts.test_monitor import Inbox
 from tests.workers.doctor.test_states import Shop
-
-pytestmark = pytest.mark.quick
 
 
 async def open_alerts(kit):

@@ -20,8 +20,6 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 
-pytestmark = pytest.mark.quick
-
 HOUR_MS = 3_600_000
 DEAD = warning(Subject("queue", "mail"), "5 jobs are dead; see coord errors", "card 4242").named(
     "dead", 5

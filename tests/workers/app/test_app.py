@@ -44,8 +44,6 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.schedule import rule_of
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
 
-pytestmark = pytest.mark.quick
-
 NOW = START_UNIX_MS
 
 

@@ -29,7 +29,6 @@ from coord.workers.schedules.job_keys import with_key_headers
 from coord.workers.schedules.job_settings import with_job
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "schedule-keys-level-8.json"
-pytestmark = pytest.mark.quick
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,6 @@ from coord.workers.functions.call import spool_calls
 from coord.workers.jobs.calls import spool
 from coord.workers.jobs.operations import bulk_enqueue
 
-pytestmark = pytest.mark.quick
-
 app = App()
 
 

@@ -4,8 +4,6 @@ import pytest
 
 from coord.workers import App, Kit, Limit
 
-pytestmark = pytest.mark.quick
-
 
 def shop(limit: str) -> App:
     app = App()

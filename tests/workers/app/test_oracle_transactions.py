@@ -6,8 +6,6 @@ import pytest
 
 from coord.workers.app.django_setup import _roll_back
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize("transaction_id", [None, "7.12.4711"])
 def test_only_a_transaction_with_an_id_is_rolled_back(transaction_id):

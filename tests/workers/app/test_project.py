@@ -6,8 +6,6 @@ import pytest
 
 from coord.workers.app.project import find_calling_file
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize(
     ("prefix", "file", "is_application"),

@@ -7,7 +7,6 @@ import pytest
 
 from coord.workers import App, BadArguments, Gate, Kit, LifecycleEvent, Limit, Signal
 
-pytestmark = pytest.mark.quick
 ONE = Limit(concurrency=1)
 
 

@@ -22,7 +22,7 @@ from coord.workers.builds.reports import build_findings, read_builds
 from coord.workers.functions.catalog import Catalog
 from tests.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.quick, pytest.mark.timeout(90)]
+pytestmark = pytest.mark.timeout(90)
 GOLDEN = Path(__file__).parents[2] / "golden" / "build-arguments-1.json"
 
 

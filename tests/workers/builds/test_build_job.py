@@ -17,7 +17,7 @@ from coord.workers.builds.reports import build_findings, read_builds
 from coord.workers.builds.scratch import scratch_folder
 from tests.waiting import until
 
-pytestmark = [pytest.mark.quick, pytest.mark.timeout(90)]
+pytestmark = pytest.mark.timeout(90)
 GOLDEN = Path(__file__).parents[2] / "golden" / "build-job-1.json"
 
 
@@ -107,7 +107,6 @@ def test_a_job_waits_while_another_attempt_is_the_builder(site):
     assert site.newest() == (1, b"1")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("state", ["waiting", "delayed", "retrying", "running"])
 def test_a_rollback_cancels_earlier_rebuilds(site, state):
     site.publish(3)
@@ -201,7 +200,6 @@ def test_a_failing_rebuild_of_lost_data_is_requested_every_five_minutes(site):
     assert site.computed == 1 + 2
 
 
-@pytest.mark.long
 def test_the_doctor_names_every_stuck_server_and_a_failed_job(site):
     def load(path):
         return {b"1": "good"}[path.read_bytes()]

@@ -3,11 +3,7 @@
 from dataclasses import dataclass
 from typing import Any
 
-import pytest
-
 from coord.workers import App, Kit
-
-pytestmark = pytest.mark.quick
 
 
 @dataclass

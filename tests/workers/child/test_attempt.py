@@ -12,8 +12,6 @@ from coord.workers.child.job_context import (
 from coord.workers.child_protocol import ProgressReport, RunJob, RunRead
 from coord.workers.jobs.job import Job
 
-pytestmark = pytest.mark.quick
-
 RUN = RunJob(3, "mail:500000000000000120000", 2, b"")
 
 

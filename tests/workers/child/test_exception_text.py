@@ -8,8 +8,6 @@ import pytest
 from coord.workers.child import exception_text
 from coord.workers.child.exception_text import NoAnswer, traceback_of
 
-pytestmark = pytest.mark.quick
-
 
 def fail(table, key):
     try:

@@ -6,8 +6,6 @@ import pytest
 
 from coord.workers.child.loggers import LoggerSettings
 
-pytestmark = pytest.mark.quick
-
 OWN, OTHER = logging.NullHandler(), logging.NullHandler()
 CHANGES = [
     lambda logger: logger.setLevel(logging.ERROR),

@@ -12,8 +12,6 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.error_kinds import kind_of
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).parents[2] / "golden/protections-level-8.json"
 
 app = App(codecs=[Encryption({1: bytes(32)})])

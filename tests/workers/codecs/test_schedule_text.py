@@ -2,14 +2,10 @@
 
 import base64
 
-import pytest
-
 from coord.workers import App, Encryption, Kit
 from coord.workers.formatting.schedule_text import changes, lines
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.fleet.functions import KnownFunctions
-
-pytestmark = pytest.mark.quick
 
 
 def test_details_and_history_name_the_key_in_place_of_ciphertext() -> None:

@@ -6,8 +6,6 @@ from coord.workers import App, Kit, LargeValues
 from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.functions import runnable
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_job_that_has_succeeded_does_not_run_again(tmp_path, monkeypatch, is_async):

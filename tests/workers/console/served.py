@@ -21,7 +21,6 @@ from simulation.jobs.harness.hand_worker import HandWorker
 
 IN_BROWSER = [
     pytest.mark.integration,
-    pytest.mark.foreign,
     pytest.mark.skipif(
         not (shutil.which("chromium") and shutil.which("chromedriver")),
         reason="apt-get install chromium chromium-driver",

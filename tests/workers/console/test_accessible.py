@@ -19,10 +19,8 @@ OVERFLOWS = """return [document.documentElement, ...document.forms].some(
     (each) => each.scrollWidth > each.clientWidth + 1)"""
 pytestmark = [
     *IN_BROWSER,
-    pytest.mark.long,
     pytest.mark.timeout(600),
     pytest.mark.skipif(shutil.which("npm") is None, reason="apt-get install npm"),
-    pytest.mark.extended,
 ]
 
 

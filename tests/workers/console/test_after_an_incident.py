@@ -7,7 +7,7 @@ from tests.dates import far_cron
 from tests.workers.console.served import IN_BROWSER, bury, serving
 from tests.workers.console.test_day_and_sheet_pages import choose_file, do
 
-pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.extended]
+pytestmark = IN_BROWSER
 
 
 @pytest.mark.parametrize("options", [[], ["--app", "examples.push_service.pushes"]])

@@ -16,7 +16,7 @@ from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.times import iso
 from tests.workers.console.served import IN_BROWSER, bury, serving
 
-pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.extended]
+pytestmark = IN_BROWSER
 HOUR_MS = 3_600_000
 TOP = "return document.querySelector(arguments[0]).getBoundingClientRect().top"
 TEXTS = "return [...document.querySelectorAll(arguments[0])].map((each) => each.innerText.trim())"

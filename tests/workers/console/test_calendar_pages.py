@@ -21,7 +21,7 @@ from tests.workers.console.test_accessible import OVERFLOWS, axe, faults  # noqa
 from tests.workers.console.test_day_and_sheet_pages import choose_file
 from tests.workers.console.test_occurrence_pages import count_jobs
 
-pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.timeout(600), pytest.mark.extended]
+pytestmark = [*IN_BROWSER, pytest.mark.timeout(600)]
 OFFSETS = (0, 2, 3, 4, 5, 6, 6, 6)  # in days: yesterday's outage, four holidays, and a working day
 NAMES = "return [...document.querySelectorAll(arguments[0])].map((name) => name.textContent)"
 

@@ -16,7 +16,6 @@ from tests.workers.console.test_proxy import ROOT, nginx
 
 pytestmark = [
     *IN_BROWSER,
-    pytest.mark.long,
     pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx"),
 ]
 DOCS = Path(__file__).parents[3] / "docs/console/company-login.md"

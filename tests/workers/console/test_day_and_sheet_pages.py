@@ -12,7 +12,7 @@ from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.test_accessible import axe, faults  # noqa: F401
 from tests.workers.schedules.sheets.test_layouts import WORKBOOK
 
-pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.extended]
+pytestmark = IN_BROWSER
 EXAMPLE = Path(__file__).parents[3] / "examples" / "push_service" / "pushes.csv"
 CHOOSE_FILE = """
 const [field, chosen] = [document.querySelector('[name=file]'), new DataTransfer()];

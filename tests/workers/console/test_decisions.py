@@ -3,7 +3,6 @@
 from datetime import UTC, datetime
 
 import msgspec
-import pytest
 
 from coord.client import ops
 from coord.workers.flows.plain_values import encode_value
@@ -26,7 +25,7 @@ from tests.workers.console.served import IN_BROWSER, bury
 from tests.workers.console.shop import running_worker
 from tests.workers.console.test_flows import suspend
 
-pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.extended]
+pytestmark = IN_BROWSER
 YEARLY = Cron(far_cron(9))
 
 

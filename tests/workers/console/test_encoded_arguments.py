@@ -1,13 +1,11 @@
 """The form of a schedule whose arguments it cannot show."""
 
-import pytest
-
 from coord.workers import Cron, Job, Schedule, ScheduleStore
 from tests.dates import far_cron
 from tests.workers.console.api.service import APP, app
 from tests.workers.console.served import IN_BROWSER, serving
 
-pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.extended]
+pytestmark = IN_BROWSER
 
 
 def test_an_empty_field_keeps_the_value_and_a_typed_one_replaces_it(endpoints, tmp_path, page):

@@ -22,7 +22,7 @@ from tests.workers.console.chromium import Page
 from tests.workers.console.served import IN_BROWSER, Served, bury
 from tests.workers.console.shop import running_worker, served_shop
 
-pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.extended]
+pytestmark = IN_BROWSER
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.integration
 
 
 def in_browser(test):
-    for mark in (*IN_BROWSER, pytest.mark.long):
+    for mark in IN_BROWSER:
         test = mark(test)
     return test
 

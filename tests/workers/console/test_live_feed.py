@@ -15,8 +15,6 @@ from coord.workers.jobs.store import JobStore
 pytest.importorskip("starlette")
 from coord.workers.console import live_feed
 
-pytestmark = pytest.mark.quick
-
 
 class LosingClient(LocalClient):
     """A client whose requests fail while `is_lost` is set; its open watches stay silent."""

@@ -12,8 +12,6 @@ from coord.workers.formatting.redaction import redacted
 from coord.workers.jobs.job import Attempt, JobId, decode_job, encode_job
 from coord.workers.jobs.queries.status import JobStatus
 
-pytestmark = pytest.mark.quick
-
 ITEM = "5000000000000012a0000"
 
 

@@ -16,7 +16,7 @@ from tests.violations import guaranteed
 from tests.waiting import until_async
 from tests.workers.console.served import IN_BROWSER, bury
 
-pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.extended]
+pytestmark = IN_BROWSER
 
 
 async def count_jobs(jobs, state):

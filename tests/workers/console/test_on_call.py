@@ -1,7 +1,5 @@
 """What a person on call sees and does in a real browser."""
 
-import pytest
-
 from coord.workers.gates.conditions import Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
@@ -14,7 +12,7 @@ from tests.host_warnings import HOST_WARNING
 from tests.workers.console.served import IN_BROWSER, bury
 from tests.workers.console.shop_coordination import fill_coordination
 
-pytestmark = [*IN_BROWSER, pytest.mark.extended]
+pytestmark = IN_BROWSER
 
 
 def texts(page, selector):

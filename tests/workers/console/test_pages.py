@@ -5,8 +5,6 @@ import signal
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from coord.client import ops
 from coord.testing.local_cluster import started_cluster
 from coord.workers.flows.plain_values import encode_value
@@ -153,7 +151,6 @@ def test_all_running_pipelines_can_be_reached(served: Served, page: Page) -> Non
     page.wait_for("td", "p50")
 
 
-@pytest.mark.long
 def test_two_browsers_see_what_either_does(served: Served, page: Page, tmp_path: Path) -> None:
     served.do(lambda jobs: jobs.enqueue("mail", Job("send")))
     with chromium(tmp_path / "other") as other:
@@ -166,7 +163,6 @@ def test_two_browsers_see_what_either_does(served: Served, page: Page, tmp_path:
         other.wait_for("td button", "Resume")
 
 
-@pytest.mark.long
 def test_a_page_survives_a_killed_leader_and_reports_a_lost_cluster(
     tmp_path: Path, page: Page
 ) -> None:

@@ -20,7 +20,6 @@ from tests.workers.console.served import IN_BROWSER, serving
 pytestmark = [
     *IN_BROWSER,
     pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx"),
-    pytest.mark.extended,
 ]
 DOCS = Path(__file__).parents[3] / "docs/console/installing.md"
 LOCATION, TOKEN_MAP, AUTHENTICATION = re.findall(r"```nginx\n(.*?)```", DOCS.read_text(), re.DOTALL)

@@ -15,7 +15,7 @@ from tests.workers.console.pushes_app import APP
 from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.shop import running_worker
 
-pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.extended]
+pytestmark = IN_BROWSER
 YEARLY = Cron(far_cron(9), "Asia/Shanghai")
 
 

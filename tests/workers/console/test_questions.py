@@ -1,7 +1,5 @@
 """An action changes what its question showed, and nothing else."""
 
-import pytest
-
 from coord.workers import Cron, Job, Schedule, ScheduleStore, Signal, State
 from coord.workers.gates import Gate, GateStore
 from coord.workers.jobs.job import Attempt
@@ -10,7 +8,7 @@ from simulation.jobs.harness.hand_worker import HandWorker
 from tests.dates import far_cron
 from tests.workers.console.served import IN_BROWSER, bury
 
-pytestmark = [*IN_BROWSER, pytest.mark.extended]
+pytestmark = IN_BROWSER
 
 
 def enqueue(served, count):

@@ -40,7 +40,7 @@ from coord.workers.worker_registry import WorkerCommand, WorkerEntry, send_comma
 from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.workers.console.conftest import Browser, browse, reaching
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 AT = Places()
 PAGE = Path(__file__).parents[3] / "docs" / "operations" / "users.md"
 KINDS = ("viewer", "reviewer", "signaller", "enqueuer", "worker", "operator")
@@ -309,7 +309,7 @@ class User:
         return DENIED not in reply.text
 
 
-@pytest.fixture(scope="module", params=["today", pytest.param("0.4.0", marks=pytest.mark.long)])
+@pytest.fixture(scope="module", params=["today", "0.4.0"])
 def users(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[dict[str, User]]:

@@ -16,7 +16,7 @@ from tests.workers.console.chromium import Page
 from tests.workers.console.conftest import Browser
 from tests.workers.console.served import IN_BROWSER, Served, bury
 
-pytestmark = [*IN_BROWSER, pytest.mark.extended]
+pytestmark = IN_BROWSER
 AT = "/api/v1/schedules/nightly"
 NOT_THIS_YEAR = Calendar(exclude=(date(datetime.now(UTC).year, 7, 1),))  # so it never fires
 YEARLY = Cron("30 0 1 7 *", "Europe/Berlin", calendar=NOT_THIS_YEAR)
@@ -153,7 +153,6 @@ def test_pipelines_are_filtered_and_listed_newest_first(browser: Browser) -> Non
         assert [each["title"][:11] for each in found["pipelines"]] == [f"etl of {year}"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("anew", [False, True])
 def test_run_again_starts_from_the_beginning_only_if_selected(
     served: Served, page: Page, anew: bool
@@ -180,7 +179,6 @@ def test_run_again_starts_from_the_beginning_only_if_selected(
     assert page.run("return window.sent.again") is anew
 
 
-@pytest.mark.long
 def test_the_page_repeats_the_steps_of_a_good_day_only_on_request(
     served: Served, page: Page
 ) -> None:
@@ -213,7 +211,6 @@ def test_the_page_repeats_the_steps_of_a_good_day_only_on_request(
     page.wait_for("td .badge", "waiting")
 
 
-@pytest.mark.long
 def test_the_page_runs_a_day_again_and_steers_a_backfill(served: Served, page: Page) -> None:
     schedule = Schedule("nightly", Job("send"), YEARLY, "mail")
     served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).set(schedule))

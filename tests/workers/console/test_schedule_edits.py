@@ -23,7 +23,6 @@ from tests.dates import far_cron
 from tests.workers.console.conftest import browse
 from tests.workers.reconcile.test_formats import GOLDEN
 
-pytestmark = pytest.mark.extended
 SECRET = "not-for-viewers"
 ARGS = {
     "id": 1234567890123456789, "ids": [-(2**63), 2**64 - 1], "ratio": 1.0, "raw": b"\0\xff",

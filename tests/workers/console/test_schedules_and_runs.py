@@ -15,7 +15,7 @@ from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.shop import running_worker
 from tests.workers.console.shop_runs import APP, OFFER, QUEUE, SOON, ZONE, days_ago
 
-pytestmark = [*IN_BROWSER, pytest.mark.extended]
+pytestmark = IN_BROWSER
 BARS = """return [...document.querySelectorAll("[aria-current] .span")]
     .map((each) => each.dataset.state)"""
 COUNT_CLICKS = "window.clicks = 0; addEventListener('click', () => window.clicks++, true)"
@@ -108,7 +108,6 @@ def test_typed_fields_change_nothing_that_they_cannot_express(shop, page):
     assert saved.rule == rule
 
 
-@pytest.mark.long
 def test_monthly_days_and_an_interval_are_picked_in_the_zone_of_the_schedule(shop, page):
     schedules(shop, "set", Schedule("kinds", Job("push", OFFER), Cron("30 9 * * *", ZONE)))
     page.open(f"{shop.address}/schedules/kinds")
@@ -173,7 +172,6 @@ def test_last_week_runs_again_and_the_right_day_is_approved(shop, page):
     assert page.complaints() == []
 
 
-@pytest.mark.long
 def test_the_graph_leads_to_the_retries_and_log_of_a_job_and_back(shop, page):
     job = JobTemplate("load", {"table": "orders_us"}, QUEUE, backoff=SOON)
     stages = (
@@ -193,7 +191,6 @@ def test_the_graph_leads_to_the_retries_and_log_of_a_job_and_back(shop, page):
     page.wait_for(".lane[aria-current]", "orders_us")
 
 
-@pytest.mark.long
 def test_a_durable_function_shows_its_steps_and_takes_its_signal(shop, page):
     job = shop.do(lambda jobs: jobs.enqueue(QUEUE, Job("fulfil", {"order": 7}, backoff=SOON)))
     page.open(f"{shop.address}/jobs?text={job}")
@@ -224,7 +221,6 @@ def test_a_durable_function_shows_its_steps_and_takes_its_signal(shop, page):
     assert page.complaints() == []
 
 
-@pytest.mark.long
 def test_a_gate_shows_its_batch_filling(shop, page):
     gate = Gate("truck", QueueSize("parcels", 5), "parcels")
     shop.do(lambda jobs: GateStore(jobs.client, jobs.places).set(gate))

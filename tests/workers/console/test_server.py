@@ -16,8 +16,6 @@ from coord.errors import Misuse, NotDone
 from coord.testing.local_cluster import started_cluster
 from tests.waiting import until
 
-pytestmark = pytest.mark.quick
-
 
 def test_without_its_libraries_the_command_names_them(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)

@@ -1,13 +1,11 @@
 """Stopping a wrong push and taking back mistakes, in a browser."""
 
-import pytest
-
 from coord.workers import Cron, Job, Schedule, ScheduleStore, State
 from tests.dates import far_cron
 from tests.workers.console.served import IN_BROWSER
 from tests.workers.schedules.stopped_run import add_stopped_run
 
-pytestmark = [*IN_BROWSER, pytest.mark.extended]
+pytestmark = IN_BROWSER
 
 
 def do(served, work):

@@ -1,13 +1,11 @@
 """Suspended jobs are found and decided in a real browser."""
 
-import pytest
-
 from coord.workers.jobs.states import State
 from tests.workers.console.chromium import Page
 from tests.workers.console.served import IN_BROWSER, Served
 from tests.workers.console.test_flows import suspend
 
-pytestmark = [*IN_BROWSER, pytest.mark.long]
+pytestmark = IN_BROWSER
 
 
 def test_the_overview_leads_to_the_causes_and_one_is_decided(served: Served, page: Page) -> None:

@@ -9,7 +9,7 @@ from tests.workers.console.pushes_app import APP
 from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.shop import running_worker
 
-pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.extended]
+pytestmark = IN_BROWSER
 ROWS = "[...document.querySelectorAll('tbody tr')].map((row) => row.dataset.key).join()"
 INTERCEPT = """const real = window.realFetch ??= fetch;
     window.fetch = (path, options) => (%s) ? %s : real(path, options);"""

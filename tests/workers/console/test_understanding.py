@@ -20,7 +20,7 @@ from tests.waiting import until
 from tests.workers.console.served import IN_BROWSER, bury, serving
 from tests.workers.console.shop import running_worker
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.integration
 
 
 def in_browser(test):

@@ -319,7 +319,6 @@ def test_pages_offer_what_the_cluster_allows_and_nothing_else(browser: Browser, 
     assert any(done.values()) == (user != "viewer")
 
 
-@pytest.mark.foreign
 @pytest.mark.skipif(not shutil.which("chromedriver"), reason="apt-get install chromium-driver")
 def test_after_the_login_the_page_offers_what_the_user_may_do(
     cluster: LocalProcesses, tmp_path: Path, page: Page
@@ -359,9 +358,7 @@ def test_many_logins_at_once_wait_for_their_turn(cluster: LocalProcesses) -> Non
     assert len(set(asyncio.run(tokens()))) == 3 * LOG_INS_MAX
 
 
-@pytest.mark.long
 @IN_BROWSER[1]
-@IN_BROWSER[2]
 def test_the_pages_follow_the_queues_of_a_role(
     cluster: LocalProcesses, tmp_path: Path, page: Page
 ) -> None:

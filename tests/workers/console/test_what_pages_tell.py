@@ -12,7 +12,7 @@ from tests.workers.console.served import IN_BROWSER, bury, serving
 from tests.workers.console.shop import running_worker
 from tests.workers.console.shop_runs import APP, OFFER, QUEUE
 
-pytestmark = [*IN_BROWSER, pytest.mark.long, pytest.mark.extended]
+pytestmark = IN_BROWSER
 SPACE = "told/"
 GATED = Pipeline(
     "etl", (Stage("publish", (JobTemplate("push", OFFER, QUEUE),), gate=Signal("go")),)

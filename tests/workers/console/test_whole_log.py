@@ -1,7 +1,5 @@
 """The console shows, searches and downloads a whole log, in a real browser."""
 
-import pytest
-
 from coord.workers.child_protocol import LOG_PAGE_BYTES
 from coord.workers.jobs.fields.secret_patterns import HIDDEN
 from coord.workers.jobs.job import Attempt, Job
@@ -9,7 +7,7 @@ from tests.waiting import until
 from tests.workers.console.served import IN_BROWSER
 from tests.workers.jobs.stored_logs import store_log
 
-pytestmark = [*IN_BROWSER, pytest.mark.long]
+pytestmark = IN_BROWSER
 IS_MATCH_IN_VIEW = """
     const [box, mark] = [".log .tail", ".log [aria-current]"].map(
         (selector) => document.querySelector(selector).getBoundingClientRect());

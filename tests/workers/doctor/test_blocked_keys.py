@@ -4,8 +4,6 @@ import pytest
 
 from coord.workers import App, Kit, NoRetry, Order, ProblemStore
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize("on_dead", ["block", "skip"])
 def test_a_dead_job_is_reported_with_the_jobs_that_it_blocks(on_dead):

@@ -23,7 +23,7 @@ from coord.workers.roles import worker
 from coord.workers.roles.renewal import renewal
 from coord.workers.testing.hand_timer import HandTimer
 
-pytestmark = [pytest.mark.quick, pytest.mark.timeout(60)]
+pytestmark = pytest.mark.timeout(60)
 
 
 class Installation:
@@ -97,7 +97,6 @@ async def test_a_failure_is_named_without_its_text_and_can_be_acknowledged() -> 
         assert [each[:2] for each in await installation.said()] == [("note", "failing")]
 
 
-@pytest.mark.long
 @in_loop
 async def test_a_build_that_was_given_up_is_an_error_with_its_remedy(monkeypatch) -> None:
     async def crash(leadership) -> str:

@@ -19,8 +19,6 @@ from coord.workers.jobs.states import State
 from simulation.jobs.harness.samples import status
 from tests.workers.jobs.stored_logs import store_log
 
-pytestmark = pytest.mark.quick
-
 GIB = 2**30
 
 

@@ -33,8 +33,6 @@ from simulation.jobs.harness.hand_worker import HandWorker
 from simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready, status
 from simulation.jobs.harness.skewed_timer import SkewedTimer
 
-pytestmark = pytest.mark.quick
-
 
 class Patient:
     """A store with a steward and a worker of queue q, all well."""

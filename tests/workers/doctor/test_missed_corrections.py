@@ -8,8 +8,6 @@ from coord.workers import RunDone
 from tests.workers.pipelines.reports import BOTH_SHOPS, Reports
 from tests.workers.pipelines.sales import doctor
 
-pytestmark = pytest.mark.long
-
 SETTINGS = {"covers": "previous day", "recompute": "35d"}
 
 

@@ -46,8 +46,6 @@ from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.timetable.intervals import Cause, Interval
 from simulation.jobs.harness.samples import entry, in_office, on_the_roll
 
-pytestmark = pytest.mark.quick
-
 pytest.importorskip("starlette")
 GOLDEN = Path(__file__).parents[2] / "golden" / "problems-1.jsonl"
 HOUR_MS = 3_600_000

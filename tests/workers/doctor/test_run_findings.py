@@ -3,8 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
-import pytest
-
 from coord.monitoring.metrics import read_metrics
 from coord.workers import AsyncKit, RunTime, Signal
 from coord.workers.doctor.facts import find_facts
@@ -12,8 +10,6 @@ from coord.workers.doctor.findings import Severity, findings
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
 from tests.workers.schedules.nightly import START, Nightly
-
-pytestmark = pytest.mark.quick
 
 
 def _in_kit(test: Callable[[AsyncKit, Nightly], Awaitable[None]]) -> Callable[[], None]:

@@ -103,7 +103,6 @@ async def die(store, queue, cause, job=None):
     return found.id
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("are_others_well", [True, False])
 @in_loop
 async def test_each_kind_of_trouble_under_the_last_name_is_in_every_report(are_others_well):

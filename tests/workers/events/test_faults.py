@@ -12,8 +12,6 @@ from coord.workers.events.subscription import Subscription, subscribe_ops
 from simulation.jobs.harness.faulty_client import Fault, FaultyClient
 from simulation.jobs.harness.steward_term import new_term
 
-pytestmark = pytest.mark.quick
-
 SUBSCRIPTION = Subscription(("job.cancelled",), ("*",), Job("page"), "event", "alerts", 4)
 
 

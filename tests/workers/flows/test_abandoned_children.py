@@ -14,8 +14,6 @@ from coord.workers.formatting.flow_text import waits
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import enqueued_revision
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).parents[2] / "golden" / "durable-level-9.json"
 
 

@@ -7,8 +7,6 @@ from coord.workers import App, Flow, JobFailed, Kit, NoRetry, State, Unique
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.operations import old_children
 
-pytestmark = pytest.mark.quick
-
 
 class Shop:
     def __init__(self):

@@ -7,8 +7,6 @@ import pytest
 
 from coord.workers import App, AsyncFlow, Flow, Kit, NoRetry, State, StepFailed
 
-pytestmark = pytest.mark.quick
-
 
 class OutOfStock(Exception):
     pass

@@ -6,8 +6,6 @@ import pytest
 
 from coord.workers import App, AsyncFlow, Kit, Retry, Skip, Snooze, State, StepFailed
 
-pytestmark = pytest.mark.quick
-
 
 class Declined(Exception):
     def __init__(self, card):

@@ -3,12 +3,8 @@
 import json
 from pathlib import Path
 
-import pytest
-
 from coord.client import ops
 from coord.workers import App, Flow, Kit, Unique
-
-pytestmark = pytest.mark.quick
 
 GOLDEN = Path(__file__).parents[2] / "golden/flow-history-1.json"
 app = App()

@@ -7,13 +7,10 @@ from pathlib import Path
 from typing import Annotated
 
 import pydantic
-import pytest
 
 from coord.client import ops
 from coord.workers import App, Flow, Kit
 from coord.workers.jobs.lifecycle.durable import mark_of
-
-pytestmark = pytest.mark.quick
 
 GOLDEN = Path(__file__).parents[2] / "golden/journal-objects-level-8.json"
 

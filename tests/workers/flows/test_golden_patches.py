@@ -4,12 +4,8 @@ import asyncio
 import json
 from pathlib import Path
 
-import pytest
-
 from coord.client import ops
 from coord.workers import App, AsyncFlow, Flow, Kit, State, Unique
-
-pytestmark = pytest.mark.quick
 
 GOLDEN = Path(__file__).parents[2] / "golden/patches-level-4.json"
 

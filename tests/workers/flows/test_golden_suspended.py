@@ -3,14 +3,10 @@
 import json
 from pathlib import Path
 
-import pytest
-
 from coord.client import ops
 from coord.workers import App, Flow, Kit
 from coord.workers.flows.records import Kind, Record, Status, decode_record
 from coord.workers.flows.suspensions import SuspendedGroup
-
-pytestmark = pytest.mark.quick
 
 GOLDEN = Path(__file__).parents[2] / "golden/suspended-1.json"
 

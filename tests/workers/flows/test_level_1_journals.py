@@ -4,8 +4,6 @@ import pytest
 
 from coord.workers.flows.records import Kind, Record, Status
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize(
     ("note", "is_one"), [("a mistake in the code: KeyError", True), ("", False)]

@@ -82,7 +82,6 @@ def test_a_result_without_an_annotation_keeps_its_classes() -> None:
     assert seen_by(lambda flow: flow.step(check)) == [(Risk.FRAUD, Decimal(15))] * 2
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("use", ["create", "parse", "responses"])
 def test_answers_of_the_openai_client(url: str, use: str) -> None:
     openai = pytest.importorskip("openai")
@@ -100,7 +99,6 @@ def test_answers_of_the_openai_client(url: str, use: str) -> None:
             assert use != "parse" or each.choices[0].message.parsed == Town(name="Oslo")
 
 
-@pytest.mark.long
 def test_messages_of_pydantic_ai() -> None:
     library = pytest.importorskip("pydantic_ai.messages")
     made = []

@@ -9,8 +9,6 @@ from coord.client import ops
 from coord.workers import JournalNotEditable, State
 from tests.workers.flows.removed_forms import CASES, LOOP, STEPS
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden/journals-0.11-forms.json").read_text())
 
 

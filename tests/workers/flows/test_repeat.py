@@ -4,8 +4,6 @@ import pytest
 
 from tests.workers.flows.releases import Releases
 
-pytestmark = pytest.mark.quick
-
 CART = """
 from dataclasses import dataclass, field
 @dataclass

@@ -12,8 +12,6 @@ from coord.workers.flows.messages import Sleep
 from coord.workers.flows.replay.run_state import Outcome
 from coord.workers.functions.context import Retry, Snooze, Suspension
 
-pytestmark = pytest.mark.quick
-
 
 def test_a_refusal_replaces_a_sleep_and_nothing_replaces_the_refusal() -> None:
     outcome = Outcome()

@@ -7,7 +7,7 @@ import pytest
 from coord.workers import App, AsyncFlow, Kit, State
 from tests.workers.flows.test_steps import keys
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1_200)]
+pytestmark = pytest.mark.timeout(1_200)
 MANY = 10_000
 app = App()
 runs: list[int] = []

@@ -4,8 +4,6 @@ import pytest
 
 from coord.workers import App, Flow, Kit, NoRetry, PipelineBuilder, State, Unique
 
-pytestmark = pytest.mark.quick
-
 app = App()
 
 

@@ -112,7 +112,6 @@ def test_each_request_that_is_not_cancelled_is_followed_by_a_run(case):
         check_history(case * HISTORIES_PER_CASE + number)
 
 
-@pytest.mark.extended
 def test_a_hundred_workflows_share_one_run():
     index = Index()
     with Kit(index.app, check_flows=False) as kit:

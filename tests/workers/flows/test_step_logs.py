@@ -10,8 +10,6 @@ from coord.workers import App, AsyncFlow, Encryption, Flow, Kit
 from coord.workers.child.capture import JobLogs
 from coord.workers.flows.records import STEP_LOG_BYTES_MAX, Kind, Record, Status, decode_record
 
-pytestmark = pytest.mark.quick
-
 KEY = base64.b64encode(bytes(32)).decode()
 
 
@@ -64,7 +62,6 @@ def test_concurrent_steps_do_not_mix():
     assert sorted(logs_of(order)[0]) == ["abc", "t", "xyz"]
 
 
-@pytest.mark.long
 def test_long_and_many_logs_do_not_stop_the_function():
     def order(flow: Flow):
         for _ in range(300):

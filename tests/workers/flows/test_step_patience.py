@@ -10,8 +10,6 @@ from coord.workers.doctor.flow_findings import find_flow_findings
 from coord.workers.flows.suspensions import build_replay_txns
 from coord.workers.formatting.flow_text import waits
 
-pytestmark = pytest.mark.quick
-
 
 class Declined(Exception):
     pass

@@ -6,8 +6,6 @@ from coord.workers.formatting.redaction import redacted, restored
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.tracebacks import short_headline
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize(
     "args",

@@ -10,8 +10,6 @@ from coord.workers.testing.kit import Kit
 from tests.workers.app.test_app import app_on, run_next
 from tests.workers.testing.conftest import Shop, shop  # noqa: F401
 
-pytestmark = pytest.mark.quick
-
 
 @in_loop
 async def test_results_come_in_the_order_given_or_as_the_jobs_end() -> None:

@@ -12,8 +12,6 @@ from coord.workers.functions.context import Context, part_of, report_wait
 from coord.workers.jobs.job import Job
 from coord.workers.testing.hand_timer import HandTimer
 
-pytestmark = pytest.mark.quick
-
 
 class _Running:
     """A running job that notes what is said of it."""

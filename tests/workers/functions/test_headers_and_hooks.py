@@ -31,8 +31,6 @@ from coord.workers.jobs.job import Job, decode_job, encode_job
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import JobTemplate
 
-pytestmark = pytest.mark.quick
-
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 

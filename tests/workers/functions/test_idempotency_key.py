@@ -7,8 +7,6 @@ import pytest
 from coord.errors import Misuse
 from coord.workers import App, Context, Kit
 
-pytestmark = pytest.mark.quick
-
 
 def test_the_key_survives_retries_a_move_and_a_manual_retry() -> None:
     app = App()

@@ -10,7 +10,6 @@ from coord.workers import App, AsyncFlow, Done, Flow, Kit, NoRetry
 from coord.workers.steward import families
 from tests.docs.command_lines import CommandLines
 
-pytestmark = pytest.mark.quick
 app = App(strict=True)
 
 
@@ -107,7 +106,6 @@ def test_progress_stays_complete_in_the_steps_and_waits_after_a_fan_out():
         assert handle.result() == (2, 3)
 
 
-@pytest.mark.long
 def test_the_commands_show_it(monkeypatch):
     with Kit(app) as kit:
         job_id = fan_out.enqueue(5).id
@@ -121,7 +119,6 @@ def test_the_commands_show_it(monkeypatch):
             lines.run(job=job_id)
 
 
-@pytest.mark.long
 def test_more_children_cost_no_more_reads(monkeypatch):
     real_txn = LocalClient.txn
     keys_read = {}

@@ -11,8 +11,6 @@ import pytest
 from coord.workers import App, Kit, Unique
 from coord.workers.functions.context import body_here
 
-pytestmark = pytest.mark.quick
-
 app = App()
 
 

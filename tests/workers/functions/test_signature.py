@@ -25,8 +25,6 @@ from coord.workers.functions.arguments import Signature
 from coord.workers.functions.context import Context
 from coord.workers.jobs.job import Job, decode_job, encode_job
 
-pytestmark = pytest.mark.quick
-
 
 @dataclasses.dataclass
 class Point:

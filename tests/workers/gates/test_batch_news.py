@@ -16,8 +16,6 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits.chore import AdmissionChore
 from simulation.jobs.harness.job_world import JobWorld, at_work
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize("remedy", ["delete", "replay"])
 @in_loop

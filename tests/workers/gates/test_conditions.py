@@ -25,8 +25,6 @@ from coord.workers import (
 from coord.workers.pipelines.spec import JobTemplate
 from tests.workers.pipelines.shop import Shop
 
-pytestmark = pytest.mark.quick
-
 BATCHES = Gate("g", AnyOf((QueueSize("q", 5), Waited("q", for_ms=300_000))), "q", "empty")
 
 
@@ -60,7 +58,6 @@ def test_a_size_counts_parked_jobs_unless_only_claimable_ones_are_asked_for(
     assert len(shop.ran) == 20
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"limits": ("one",)}, {"priority": 0}])
 def test_batch_after_batch_goes_by_size_or_by_time(
     shop: Shop, kit: Kit, options: dict[str, Any]

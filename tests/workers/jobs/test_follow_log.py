@@ -10,8 +10,6 @@ from coord.workers.jobs.logs import LAST_S, LogPiece, encode_piece, follow_log
 from simulation.jobs.harness.job_world import JobWorld
 from tests.workers.worker.running.test_hangs_and_stops import on_virtual_clock
 
-pytestmark = pytest.mark.quick
-
 SILENCE_S = 3 * LAST_S
 
 

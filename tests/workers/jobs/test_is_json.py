@@ -4,8 +4,6 @@ import pytest
 
 from coord.workers.jobs.job import is_json
 
-pytestmark = pytest.mark.quick
-
 ROWS = [{"name": "tea", "cents": number, "note": None} for number in range(50)]
 
 

@@ -1,7 +1,5 @@
 """The stores of one job space share its leases, and recover when the cluster has lost them."""
 
-import pytest
-
 from coord.protocol.requests import LeaseGrantReply
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import Job
@@ -10,8 +8,6 @@ from coord.workers.limits.store import LimitStore
 from coord.workers.schedules.schedule import Cron, Overlap, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from simulation.jobs.harness.schedule_world import ScheduleWorld, in_world
-
-pytestmark = pytest.mark.quick
 
 DAILY = Schedule("s", Job("f"), Cron("0 12 * * *"), overlap=Overlap.ALLOW)
 

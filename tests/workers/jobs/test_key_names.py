@@ -4,11 +4,8 @@ import inspect
 import re
 
 import attrs
-import pytest
 
 from coord.workers.jobs.keys import Places, QueueKeys
-
-pytestmark = pytest.mark.quick
 
 STEM_CHARS = 5  # "expiries" names `expired`
 

@@ -16,8 +16,6 @@ from coord.workers.jobs.log_pages import LogEntry, LogKeys, LogPage, decode_page
 from coord.workers.jobs.log_text import UNKNOWN_GAP, append_recorded, gap_text, join_pages
 from tests.workers.jobs.stored_logs import store_log
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).parents[2] / "golden/log-pages-level-5.txt"
 KEYS = LogKeys(Places())
 JOB = JobId.parse("mail:5000000000000012a0000")

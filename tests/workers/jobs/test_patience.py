@@ -19,7 +19,6 @@ from coord.workers import (
 from coord.workers.jobs.job import Job, decode_job
 from coord.workers.jobs.lifecycle import retry_time
 
-pytestmark = pytest.mark.quick
 HOUR_MS = 3_600_000
 
 

@@ -12,8 +12,6 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.run_info import inherit_run
 from coord.workers.jobs.states import State
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).parents[2] / "golden/queue-keys-1.json"
 
 app = App()

@@ -6,8 +6,6 @@ from coord.workers import App, Context, Encryption, JobFailed, Kit, State
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.job import Attempt, Job, without_tracebacks
 
-pytestmark = pytest.mark.quick
-
 
 def call_provider(attempt, depth=20):
     if depth:

@@ -14,8 +14,6 @@ from coord.workers.doctor.findings import findings
 from coord.workers.flows.replay.failures import is_unanswered
 from coord.workers.overview.reader import read_overview
 
-pytestmark = pytest.mark.quick
-
 
 class Shop:
     """A job that pays with its key, and raises the next of `errors` afterwards."""

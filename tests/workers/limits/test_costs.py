@@ -15,8 +15,6 @@ from coord.workers.jobs.fleet.functions import (
 from coord.workers.limits.chore import AdmissionChore
 from simulation.jobs.harness.job_world import JobWorld, at_work
 
-pytestmark = pytest.mark.quick
-
 
 async def _world(rule: Limit, *costs: object) -> tuple[JobWorld, list[str]]:
     world = JobWorld()

@@ -348,7 +348,6 @@ async def test_the_steward_takes_such_an_admission_back_when_the_queue_closes() 
         assert await scene.state(job_id) is PARKED
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 @in_loop
 async def test_producers_and_changing_stewards_that_lag_never_exceed_a_limit(seed: int) -> None:
@@ -464,7 +463,6 @@ class _Race(_Scene):
             assert self.levels[name][0] > -1e-6, f"a start exceeds the rate of {name}"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 @in_loop
 async def test_no_race_exceeds_a_rate_or_a_sum_of_costs(seed: int) -> None:
@@ -472,7 +470,6 @@ async def test_no_race_exceeds_a_rate_or_a_sum_of_costs(seed: int) -> None:
     assert min(race.states[READY], race.states[PARKED]) > 20
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("owner", "name", "mistake"),
     [

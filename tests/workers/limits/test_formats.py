@@ -18,8 +18,6 @@ from coord.workers.pipelines.spec import JobTemplate
 from simulation.jobs.harness.job_world import JobWorld
 from simulation.jobs.harness.steward_term import new_term
 
-pytestmark = pytest.mark.quick
-
 TOKEN_LOG = json.loads((Path(__file__).parents[2] / "golden/ledger-1.json").read_text())
 REFUND = json.loads((Path(__file__).parents[2] / "golden/ledger-refund-1.json").read_text())
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden/admission.json").read_text())

@@ -10,8 +10,6 @@ from coord.workers.limits.store import read_rules
 from simulation.jobs.harness.faulty_client import FaultyClient
 from simulation.jobs.harness.job_world import JobWorld, at_work
 
-pytestmark = pytest.mark.quick
-
 
 async def _admitted(limits: LimitStore) -> dict[str, int]:
     await settle()

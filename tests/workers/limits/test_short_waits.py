@@ -7,7 +7,6 @@ import pytest
 
 from coord.workers import App, AsyncFlow, Backoff, Flow, Kit, Limit, Retry, Snooze
 
-pytestmark = pytest.mark.quick
 ONE_PER_MINUTE = Limit(rate=1, period="1m")
 NO_BACKOFF = Backoff(base="0ms", max="0ms")
 ERRORS = {

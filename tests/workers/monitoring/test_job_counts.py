@@ -2,8 +2,6 @@
 
 from typing import Any
 
-import pytest
-
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
@@ -12,8 +10,6 @@ from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.testing.hand_timer import HandTimer
-
-pytestmark = pytest.mark.quick
 
 
 class CountingClient(LocalClient):

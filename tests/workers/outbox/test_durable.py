@@ -8,8 +8,6 @@ import pytest
 
 from coord.workers import App, AsyncFlow, Flow, JobFailed, Kit, Outbox
 
-pytestmark = pytest.mark.quick
-
 
 def test_a_row_is_added_once_in_a_step_and_refused_in_the_body(tmp_path: Path) -> None:
     app, sent = App(strict=True), list[str]()

@@ -1,15 +1,11 @@
 """The receipts of rows."""
 
-import pytest
-
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.receipts import enqueue_rows
 from coord.workers.outbox.rows import Row
-
-pytestmark = pytest.mark.quick
 
 
 @in_loop

@@ -14,8 +14,6 @@ from coord.errors import Misuse
 from coord.workers import App, Encryption, Kit, Outbox, Relay, Unique
 from coord.workers.outbox import relay as relay_module
 
-pytestmark = pytest.mark.quick
-
 app = App(outbox_queues=["mail", "tenant.*"])
 outbox, unrestricted = Outbox(app), Outbox(App())
 
@@ -165,7 +163,6 @@ class Seat:
     guests: list[str]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("codecs", [[], [Encryption({1: bytes(32)})]])
 @pytest.mark.parametrize(
     "key",

@@ -3,7 +3,6 @@
 from typing import Any
 
 import msgspec
-import pytest
 from attrs import evolve
 
 from coord.client.ops import Text
@@ -21,8 +20,6 @@ from coord.workers.overview.values import Overview, Rates, rates
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
 from coord.workers.worker_registry import CurrentJob
 from simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready, status
-
-pytestmark = pytest.mark.quick
 
 NO_RATES = Rates({}, {})
 

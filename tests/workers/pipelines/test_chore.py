@@ -10,8 +10,6 @@ from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline
 from coord.workers.testing.hand_timer import START_UNIX_MS
 from simulation.jobs.harness.pipeline_world import PipelineWorld
 
-pytestmark = pytest.mark.quick
-
 THREE = Pipeline(
     "build",
     (

@@ -3,7 +3,6 @@
 from pathlib import Path
 
 import msgspec
-import pytest
 
 from coord.workers import Period, RunInfo, State, as_json
 from coord.workers.jobs.job import JobOutcome
@@ -13,8 +12,6 @@ from coord.workers.jobs.queries.partition_versions import PartitionVersion
 from coord.workers.jobs.run_info import DataVersions, RunOutcome, with_added_period
 from coord.workers.pipelines.run import Baseline, Run, StageRun, StageState
 from tests.workers.pipelines.versioned_sales import VersionedSales
-
-pytestmark = pytest.mark.quick
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "data-versions-level-6.txt"
 VERSIONS = DataVersions({"draft": "d1"}, "draft", "p1", has_same_output=True)

@@ -32,8 +32,6 @@ from simulation.jobs.combinations.mortal_kit import MortalKit
 from tests.workers.pipelines.sales import doctor
 from tests.workers.pipelines.versioned_sales import DAY, SETTINGS, VersionedSales
 
-pytestmark = pytest.mark.long
-
 
 @pytest.fixture
 def shop():

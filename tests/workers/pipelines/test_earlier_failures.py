@@ -12,8 +12,6 @@ from coord.workers.jobs.job import encode_outcome
 from simulation.jobs.job_rules import JobRules
 from tests.workers.pipelines.sales import doctor, march
 
-pytestmark = pytest.mark.quick
-
 
 def test_a_repair_on_corrected_input_keeps_the_failure(sales):
     app = sales.app

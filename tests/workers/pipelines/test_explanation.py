@@ -25,8 +25,6 @@ from coord.workers.testing.hand_timer import START_UNIX_MS
 from simulation.jobs.harness.pipeline_world import PipelineWorld
 from simulation.jobs.harness.samples import entry, on_the_roll
 
-pytestmark = pytest.mark.quick
-
 GATE = AllOf((Signal("go"), Time(START_UNIX_MS + 60_000)))
 SPEC = Pipeline(
     "nightly",

@@ -5,8 +5,6 @@ import pytest
 from coord.workers import Approval, RunDone
 from tests.workers.pipelines.reports import UNTIL_SIX, Reports
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture
 def shop():

@@ -3,7 +3,6 @@
 from pathlib import Path
 
 import msgspec
-import pytest
 
 from coord.workers import RunInfo, State
 from coord.workers.gates.windows import own_opening_key
@@ -22,8 +21,6 @@ from coord.workers.pipelines.run import Run, StageHistory, StageRun
 from coord.workers.pipelines.spec import Stage
 from coord.workers.schedules.schedule import Backfill
 from coord.workers.timetable.intervals import Cause, Interval
-
-pytestmark = pytest.mark.quick
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "items-level-8.txt"
 INFO = RunInfo(9, 5, schedule="payouts")

@@ -24,8 +24,6 @@ from coord.workers.pipelines.items import comparison
 from coord.workers.pipelines.spec import JobTemplate
 from tests.workers.pipelines.payouts import BY_PAYEE, DAY, FINANCE, Payouts, Share
 
-pytestmark = pytest.mark.long
-
 DUE = "2026-03-02"
 ENCRYPTED = (Encryption({1: bytes(32)}),)
 

@@ -11,8 +11,6 @@ from coord.workers import App, Context, Kit, LifecycleEvent, NoRetry, PipelineBu
 from coord.workers.errors import NotReplayable
 from coord.workers.pipelines import plan as stepping
 
-pytestmark = pytest.mark.quick
-
 app = App()
 broken: set[object] = set()
 ran: list[Any] = []
@@ -89,7 +87,6 @@ def state(kit, made):
     return app.pipelines.status(made).state.value
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("policy", ["continue", "stop"])
 def test_items_are_repaired_one_by_one_and_nothing_else_is_repeated(kit, policy) -> None:
     made = failing(kit, invoices(policy), 1, 2)
@@ -228,7 +225,6 @@ def test_results_need_not_fit_into_a_job(kit, job: Any) -> None:
     assert list(app.pipelines.results(failing(kit, night), "all")) == [list(range(12))]
 
 
-@pytest.mark.long
 def test_a_schedule_takes_a_thousand_stages(kit) -> None:
     night = PipelineBuilder("wide")
     wide = [night.stage(step, f"stage_of_source_{n}")(f"{n}") for n in range(999)]
@@ -242,7 +238,6 @@ def test_a_schedule_takes_a_thousand_stages(kit) -> None:
     assert (state(kit, made), len(ran), max(Counter(ran).values())) == ("done", 1000, 1)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("was_retried", [False, True])
 @pytest.mark.parametrize("hard", [False, True])
 def test_a_job_is_not_retried_only_to_be_cancelled(kit, hard, was_retried) -> None:

@@ -54,7 +54,6 @@ def test_a_call_without_a_digest_as_of_an_older_release_shares_the_job(policy, k
     assert spawned(policy, *parents) == ([0 if policy == "keep" else 1], [])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("stage", ["", "pairs"])
 def test_digests_take_nothing_from_what_a_job_may_spawn(stage):
     plain, doubtful = (

@@ -3,7 +3,6 @@
 import asyncio
 
 import msgspec
-import pytest
 
 from coord.client import ops
 from coord.recipes.progress import Progress
@@ -14,8 +13,6 @@ from coord.workers.pipelines.progress import GroupProgress, PipelineProgress, Ro
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.tally import Tally
 from simulation.jobs.harness.pipeline_world import PipelineWorld
-
-pytestmark = pytest.mark.quick
 
 SPEC = Pipeline(
     "p",

@@ -308,7 +308,7 @@ class _Counting(FaultyClient):
         return reply
 
 
-@pytest.mark.parametrize("count", [20_000, pytest.param(100_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [20_000, 100_000])
 @in_loop
 async def test_a_new_steward_continues_and_reads_one_page_for_each_batch(count: int) -> None:
     world = PipelineWorld()

@@ -26,8 +26,6 @@ from coord.workers.formatting.run_text import record_row
 from tests.workers.pipelines.sales import doctor
 from tests.workers.pipelines.versioned_sales import DAY, VersionedSales
 
-pytestmark = pytest.mark.long
-
 
 def add_reactions(shop, night):
     night.stage(shop.other, name="tidy", after=shop.mailed, when="always")("tidy")

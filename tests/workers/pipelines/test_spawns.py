@@ -11,8 +11,6 @@ from coord.workers.pipelines.spawns import adding, joined
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from simulation.jobs.harness.pipeline_world import PipelineWorld
 
-pytestmark = pytest.mark.quick
-
 SPEC = Pipeline(
     "p",
     (

@@ -14,7 +14,7 @@ from coord.workers import (
 from coord.workers.jobs.keys import Places
 from tests.workers.pipelines.sales import Sales, march
 
-pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("earlier_schedules")]
+pytestmark = pytest.mark.usefixtures("earlier_schedules")
 
 
 def test_a_declaration_marks_its_queue_permanently():

@@ -13,8 +13,6 @@ from coord.workers.declarations.store import ManifestStore
 from coord.workers.functions.catalog import read_catalog
 from coord.workers.timetable.times import dues, iso, parse_time
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden" / "declarations-1.json").read_text())
 
 

@@ -18,8 +18,6 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.recovery import restore as job_recovery
 from simulation.jobs.harness.hand_worker import HandWorker
 
-pytestmark = pytest.mark.quick
-
 FAR_MS = 2**44
 JOBS = {
     "plain": Job("send", {"to": "ann", "share": 0.1}, attempts_max=1, headers={"trace": "1"}),
@@ -269,7 +267,6 @@ async def effects_of_unique_jobs(policy, kind, purge_after):
     return effects
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kind", ["delayed", "snoozing", "durable"])
 @pytest.mark.parametrize("policy", ["reject", "replace", "debounce"])
 @in_loop

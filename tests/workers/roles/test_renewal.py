@@ -14,8 +14,6 @@ from coord.client.auth import RoleInfo, permission
 from coord.workers import roles
 from coord.workers.roles.renewal import RoleComparison, job_spaces, renewal
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).parents[2] / "golden"
 RELEASED = json.loads((GOLDEN / "roles-0.4.json").read_text())
 READY_MADE = sorted(RELEASED.keys() - {"reduced", "config"})

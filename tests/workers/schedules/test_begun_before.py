@@ -4,12 +4,8 @@ import base64
 import json
 from pathlib import Path
 
-import pytest
-
 from coord.workers import Kit
 from tests.workers.schedules.begun_app import app, published
-
-pytestmark = pytest.mark.quick
 
 GOLDEN = Path(__file__).parents[2] / "golden"
 

@@ -21,7 +21,6 @@ from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.ledger import ROWS_MAX, Fate, with_row
 from tests.workers.pipelines.sales import doctor
 
-pytestmark = pytest.mark.quick
 GOLDEN = Path(__file__).parents[2] / "golden" / "schedule-ledger-9.jsonl"
 START = datetime(2031, 3, 27, 0, 10, tzinfo=UTC)  # shortly before Berlin's clocks change
 HOUR_MS = 3_600_000
@@ -164,7 +163,6 @@ def run_history(seed, monkeypatch):
         check_views(kit, history, has_older_steward=has_older_steward)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "batch", [0, *(pytest.param(batch, marks=pytest.mark.campaign) for batch in range(1, 50))]
 )

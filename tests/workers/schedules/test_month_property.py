@@ -23,7 +23,6 @@ from coord.workers.jobs.run_info import run_of
 from coord.workers.schedules.edits.history import version_before
 from tests.tiers import sampled
 
-pytestmark = pytest.mark.extended
 START = datetime(2027, 3, 1, 7, 30, tzinfo=UTC)
 DAYS = 30
 HOURS_BETWEEN = (2, 6, 16)  # people act at 07:30, 09:30 and 15:30
@@ -445,7 +444,6 @@ def _day(unix_ms):
     return datetime.fromtimestamp(unix_ms / 1000, UTC).date()
 
 
-@pytest.mark.long
 def test_what_is_sent_in_a_month_is_what_was_shown(caplog):
     caplog.set_level(logging.CRITICAL)
     seen = sum(map(play, range(3)), Counter[str]())
@@ -454,7 +452,6 @@ def test_what_is_sent_in_a_month_is_what_was_shown(caplog):
     assert [each for each in (*wanted, *undone) if not seen[each]] == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("first", sampled(range(0, 20, 2)))
 def test_nothing_goes_out_after_an_incident_that_was_stopped_corrected_or_expired(caplog, first):
     caplog.set_level(logging.CRITICAL)

@@ -15,8 +15,6 @@ from coord.workers.service import declaration_keeper
 from coord.workers.service.declaration_keeper import DeclarationKeeper
 from tests.waiting import until_async
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize("follows_reloads", [False, True])
 def test_declarations_are_stored_again_after_restoring_an_older_backup(

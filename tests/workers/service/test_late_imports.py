@@ -19,7 +19,7 @@ from coord.workers import App, Every
 from tests.processes import is_gone
 from tests.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.real_start, pytest.mark.integration, pytest.mark.extended]
+pytestmark = [pytest.mark.real_start, pytest.mark.integration]
 
 MODULES_MAX = 620  # of coord, in a worker and its child together
 NEXT_VERSION = f"{VERSION}.post1"

@@ -23,8 +23,6 @@ from coord.workers.testing.running_worker import ended, result, working
 from coord.workers.worker.children import child_pool, reloads
 from tests.waiting import until_async
 
-pytestmark = pytest.mark.quick
-
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux")
 LOCK = "lock = open('../lock', 'w'); fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)"
 SOURCE = """

@@ -11,8 +11,6 @@ from structlog.testing import capture_logs
 from coord.workers.service import reload
 from coord.workers.service.reload import times
 
-pytestmark = pytest.mark.quick
-
 
 def test_unreadable_paths_are_skipped(tmp_path: Path) -> None:
     for name in ("shop/jobs.py", "shop/notes.txt", ".venv/library.py"):

@@ -11,8 +11,6 @@ from coord.testing.local import in_loop
 from coord.workers.child_protocol import Loaded
 from coord.workers.service import worker_relay
 
-pytestmark = pytest.mark.quick
-
 
 def run(relay, fork, *, is_stopping):
     pool = Mock(

@@ -3,7 +3,6 @@
 from unittest.mock import patch
 
 import msgspec
-import pytest
 
 from coord.testing.local import in_loop
 from coord.workers import Job, JobStore
@@ -11,8 +10,6 @@ from coord.workers.monitoring.job_counts import ScrapeCache, count_jobs
 from coord.workers.statistics.counts import PERIOD_MS, Counts, PeriodCounts
 from coord.workers.statistics.reader import Period, PeriodCache, read_periods
 from simulation.jobs.harness.job_world import JobWorld
-
-pytestmark = pytest.mark.quick
 
 
 async def write_report(world: JobWorld, periods_ago: int, worker: str, done: int = 1) -> bytes:

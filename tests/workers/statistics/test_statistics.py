@@ -25,8 +25,6 @@ from coord.workers.statistics.reader import StatisticsReader, deployments
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker_registry import WorkerEntry
 
-pytestmark = pytest.mark.quick
-
 
 def test_quantiles_are_within_a_tenth():
     chance = random.Random(1)

@@ -14,8 +14,6 @@ from simulation.jobs.harness.job_world import JobWorld, at_work
 from simulation.jobs.harness.samples import status
 from tests.workers.jobs.stored_logs import store_log
 
-pytestmark = pytest.mark.quick
-
 KEYS = LogKeys(Places())
 QUEUE = Places().queue("q")
 LOG_BYTES = 20_000

@@ -15,8 +15,6 @@ from coord.workers.steward.due import DueChore
 from coord.workers.steward.retry_turns import RECHECK_MS
 from simulation.jobs.harness.job_world import JobWorld, at_work, read_held
 
-pytestmark = pytest.mark.quick
-
 
 async def enqueue_retry(world, name="retry", failures=2, backoff=DEFAULT_BACKOFF, **options):
     """Enqueue a job that has failed, and is due in a second."""

@@ -11,8 +11,6 @@ from coord.workers import App, Context, State
 from coord.workers.testing.kit import AsyncKit, Kit
 from tests.workers.testing.conftest import Shop
 
-pytestmark = pytest.mark.quick
-
 
 @in_loop
 async def test_a_job_that_runs_can_be_cancelled() -> None:

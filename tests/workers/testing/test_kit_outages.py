@@ -4,8 +4,6 @@ import pytest
 
 from coord.workers import App, Flow, Kit, State, Stuck, UnnoticedFailure
 
-pytestmark = pytest.mark.quick
-
 
 class Agency:
     """Books a flight, and then a hotel whose server is down."""

@@ -10,8 +10,6 @@ from coord.errors import Misuse
 from coord.workers import AsyncKit, Hooks, Kit, State, StepFailed, UnnoticedFailure
 from tests.workers.flows.both import Shop, do
 
-pytestmark = pytest.mark.quick
-
 
 class Declined(Exception):
     pass

@@ -1,10 +1,6 @@
 """A job function with a context can be called directly."""
 
-import pytest
-
 from coord.workers import App, Context, make_context
-
-pytestmark = pytest.mark.quick
 
 
 def test_a_function_reports_progress_and_continues_from_a_checkpoint():

@@ -17,8 +17,6 @@ from coord.workers.schedules.settings import checked_settings, settings_of, with
 from coord.workers.timetable.times import dues, iso, next_due, previous_due
 from coord.workers.timetable.zones import find_zone
 
-pytestmark = pytest.mark.quick
-
 ZONES = ("UTC", "Europe/London", "America/New_York", "Australia/Lord_Howe", "Asia/Kathmandu")
 FREQUENCIES = {"days": rrule.DAILY, "weeks": rrule.WEEKLY, "months": rrule.MONTHLY}
 
@@ -33,7 +31,6 @@ def schedule_with(old=None, **settings):
     return schedule
 
 
-@pytest.mark.long
 def test_recurring_rules_agree_with_dateutil():
     chance = random.Random(1)
     for _ in range(300):

@@ -18,8 +18,6 @@ from coord.workers.values.conversion import convert
 from coord.workers.values.note_reader import read_with_note
 from tests.workers.values.new_forms import LESSON, Basket, Line, Order, make_values
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).parents[2] / "golden"
 UNSET = sentinel("UNSET")
 type Nested = Decimal | list[Nested]

@@ -13,8 +13,6 @@ from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fields.depth import DEPTH_MAX, is_too_deep
 from coord.workers.pipelines.building.pipeline_data import pipeline_from
 
-pytestmark = pytest.mark.quick
-
 TOO_DEEP = "the maximum is 100 levels"
 BEYOND = pytest.mark.parametrize("depth", [DEPTH_MAX + 1, 600, 5_000])
 

@@ -2,13 +2,9 @@
 
 from pathlib import Path
 
-import pytest
-
 from coord.workers.values.classes import find_class
 from coord.workers.values.former_classes import present_name
 from coord.workers.values.qualified_names import qualified_name
-
-pytestmark = pytest.mark.quick
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "journal-class-names.txt"
 

@@ -29,8 +29,6 @@ from coord.workers.pipelines.building.pipeline_data import pipeline_from
 from coord.workers.schedules.settings import settings_of, shown_settings
 from coord.workers.values.note_reader import read_with_note
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).parents[2] / "golden/sent-objects-level-8.json"
 HOURLY = "0 * * * *"
 Cents = Annotated[int, pydantic.AfterValidator(lambda euros: euros * 100)]

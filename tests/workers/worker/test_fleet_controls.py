@@ -18,8 +18,6 @@ from tests.waiting import until_async
 from tests.workers.worker.test_lost_workers import Shop
 from tests.workers.worker.test_neighbours import APP
 
-pytestmark = pytest.mark.quick
-
 
 @in_loop
 async def test_a_running_worker_gets_more_and_fewer_slots(cluster: LocalCluster) -> None:
@@ -95,7 +93,6 @@ async def test_a_worker_claims_no_more_than_its_maximum_and_exits(cluster: Local
         assert not worker.tally.handed_back
 
 
-@pytest.mark.long
 @in_loop
 async def test_queues_are_not_empty_while_a_job_waits_to_run_apart(cluster: LocalCluster) -> None:
     shop = Shop(cluster)
@@ -119,7 +116,6 @@ async def test_queues_are_not_empty_while_a_job_waits_to_run_apart(cluster: Loca
         assert found.state is State.DONE
 
 
-@pytest.mark.long
 @in_loop
 async def test_a_worker_exits_when_it_is_idle_but_not_while_a_job_runs(
     cluster: LocalCluster,

@@ -4,7 +4,6 @@ import re
 from pathlib import Path
 
 import msgspec
-import pytest
 
 from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed
@@ -22,8 +21,6 @@ from coord.workers.worker.held_job import (
     before_start,
     decide_next_step,
 )
-
-pytestmark = pytest.mark.quick
 
 NOW = 1_700_000_000_000
 ID = JobId("mail", "500000000000000120000")

@@ -12,9 +12,7 @@ from tests.waiting import until_async
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.usefixtures("app"),
-    pytest.mark.extended,
 ]
 APP = "crash_app:app"
 

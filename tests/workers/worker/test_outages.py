@@ -16,7 +16,7 @@ from tests.processes import runs
 from tests.waiting import until_async
 from tests.workers.worker.test_neighbours import APP
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.usefixtures("app")]
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("app")]
 
 
 @in_loop

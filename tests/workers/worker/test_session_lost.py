@@ -2,7 +2,6 @@
 
 import asyncio
 
-import pytest
 from structlog.testing import capture_logs
 
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
@@ -17,8 +16,6 @@ from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
-
-pytestmark = pytest.mark.quick
 
 
 class _Kept(LocalSession):

@@ -11,8 +11,6 @@ import structlog
 from coord.process.echo import PIECES_MAX, Echo
 from coord.workers.worker.telemetry import RepeatThrottle, configure_log
 
-pytestmark = pytest.mark.quick
-
 
 def test_text_logs_quote_values_with_spaces(capfd: pytest.CaptureFixture[str]) -> None:
     log = configure_log("info", "console")

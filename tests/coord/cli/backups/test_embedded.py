@@ -8,8 +8,6 @@ import pytest
 
 import coord
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:

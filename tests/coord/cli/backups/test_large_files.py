@@ -8,8 +8,6 @@ from coord.backup.scratch import ScratchFile
 from coord.cli.backups import snapshot_file
 from coord.process import file_sync
 
-pytestmark = pytest.mark.quick
-
 CHUNKS = [bytes([number]) * 100 for number in range(20)]
 
 

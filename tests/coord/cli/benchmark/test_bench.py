@@ -20,8 +20,6 @@ from coord.client.watch import WatchBatch
 from coord.errors import Unavailable
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 
-pytestmark = pytest.mark.quick
-
 PLAN = LoadPlan(op="put", clients=10, total=1000, endpoints=("tcp://a:1", "tcp://b:2"))
 
 

@@ -16,7 +16,7 @@ from coord.process.exits import wait_for_exit
 from tests.processes import command_lines
 from tests.tiers import sampled
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = pytest.mark.integration
 
 START = (
     "from coord.cli.demo.command import demo; from coord.cli.main import main;"

@@ -12,8 +12,6 @@ from coord.demo.full_text import build_index
 from coord.demo.keys import Root
 from coord.demo.partials import Parsed, ParsedFile, parse_file, write_partial
 
-pytestmark = pytest.mark.quick
-
 
 class Line(CommandLine):
     """`coord` with the one command."""

@@ -16,8 +16,6 @@ from coord.cli.main import main
 from coord.workers import Job
 from coord.workers.jobs.calls.new_job import NewJob
 
-pytestmark = pytest.mark.quick
-
 SHOP = """
 from coord.workers import App, Gate, Signal
 

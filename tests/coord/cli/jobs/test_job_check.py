@@ -35,8 +35,6 @@ from coord.workers.jobs.queries.lookup import FIND_JOBS
 from coord.workers.schedules.schedule import Cron
 from coord.workers.worker_registry import WorkerEntry
 
-pytestmark = pytest.mark.quick
-
 JOBS = 3
 
 
@@ -183,7 +181,6 @@ def test_suspended_jobs_rest_until_the_workers_change(
     assert (shop.app.flows.suspended(), waiting[1].status().state) == ([], State.LATER)
 
 
-@pytest.mark.long
 def test_more_suspended_jobs_than_one_read_finds_are_listed_and_woken(
     shop: Shop, kit: Kit, coord_command: Any
 ) -> None:

@@ -17,8 +17,6 @@ from coord.workers.actions.jobs import JobAction, plan_for_ids
 from coord.workers.doctor.flow_findings import find_flow_findings, flow_findings
 from coord.workers.formatting.job_rows import job_row
 
-pytestmark = pytest.mark.quick
-
 
 class Shop:
     """An order whose shipping is broken, in a kit whose store the commands use."""
@@ -266,7 +264,6 @@ def test_redo_asks_first(shop: Shop, kit: Kit, coord_command: Any) -> None:
     assert handle.status().state is State.CANCELLED
 
 
-@pytest.mark.long
 def test_the_history_of_a_finished_job(shop: Shop, kit: Kit, coord_command: Any) -> None:
     def note(number: int) -> str:
         return f"{number:070}"

@@ -12,8 +12,6 @@ import pytest
 
 from coord.workers import App, Flow, Kit, Outbox, State
 
-pytestmark = pytest.mark.quick
-
 app = App(strict=True)
 
 

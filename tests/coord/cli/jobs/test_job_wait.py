@@ -15,8 +15,6 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.states import State
 from simulation.jobs.harness.hand_worker import HandWorker
 
-pytestmark = pytest.mark.quick
-
 A, B = "mail:50000000000000000000a", "mail:50000000000000000000b"
 
 

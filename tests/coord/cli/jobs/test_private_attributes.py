@@ -1,11 +1,7 @@
 """No command shows the private attributes of an object that a schedule or a pipeline stores."""
 
-import pytest
-
 from coord.workers import App, Kit
 from tests.workers.values.private_attributes import PASSWORD, has_password, schedule_logins
-
-pytestmark = pytest.mark.quick
 
 
 def test_commands_show_no_computed_attribute(coord_command):

@@ -15,8 +15,6 @@ from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, DeleteReply, PutReply, RangeReply, TxnReply
 
-pytestmark = pytest.mark.quick
-
 LOCK = """create("lock") = "0"
 
 put lock "me too" --lease=1f
@@ -148,14 +146,12 @@ def test_operations_take_the_options_of_their_commands() -> None:
     assert parse_operation("put --ignore-value a") == ops.put("a", ignore_value=True)
 
 
-@pytest.mark.long
 @given(st.text())
 def test_any_text_is_a_condition_or_misuse(text: str) -> None:
     with contextlib.suppress(Misuse, click.UsageError):
         assert isinstance(parse_compare(text), Compare)
 
 
-@pytest.mark.long
 @given(st.binary())
 def test_any_bytes_can_be_written_with_escapes(value: bytes) -> None:
     quoted = '"' + "".join(f"\\x{byte:02x}" for byte in value) + '"'

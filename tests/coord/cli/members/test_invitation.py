@@ -16,8 +16,6 @@ from coord.errors import Misuse, Refused
 from coord.testing.local_cluster import started_cluster
 from simulation.cluster.actors.users import ROOT_PASSWORD, apply_change, users_on
 
-pytestmark = pytest.mark.quick
-
 SAMPLE = Invitation(("tls://10.0.0.1:7412",), bytes(range(32)), "token")
 GOLDEN = Path(__file__).resolve().parents[3] / "golden/invitation-1.json"
 WHOLE = replace(SAMPLE, certificate=b"a certificate")

@@ -10,8 +10,6 @@ from coord.cli.members.member import member as command
 from coord.errors import Corruption
 from coord.server_setup.layout import Machine
 
-pytestmark = pytest.mark.quick
-
 PORTS = 'listen-peer = "tcp://127.0.0.1:1"\nlisten-client = "tcp://127.0.0.1:2"\n'
 
 

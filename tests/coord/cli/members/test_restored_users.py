@@ -13,8 +13,6 @@ from coord.cli.security.server_passwords import ServerPasswords
 from coord.client.auth import kept_password
 from coord.server_setup.layout import Machine
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).resolve().parents[3] / "golden/server-passwords-1.json"
 
 

@@ -16,8 +16,6 @@ from coord.protocol.requests import (
     TransferReply,
 )
 
-pytestmark = pytest.mark.quick
-
 MEMBERS = tuple(
     MemberStatus(number, f"n{number}", f"tcp://p:{number}", f"tcp://c:{number}", True)
     for number in (1, 2)

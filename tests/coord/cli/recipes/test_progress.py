@@ -9,8 +9,6 @@ import pytest
 from coord import ops
 from coord.recipes.progress import Progress, rolled_up
 
-pytestmark = pytest.mark.quick
-
 
 def _report(coord_command: Any, task: str, each: Progress) -> None:
     coord_command.cluster.write(ops.put(f"progress/{task}", msgspec.json.encode(each)))

@@ -8,8 +8,6 @@ import pytest
 
 from coord import ops
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture
 def coord_command(coord_command: Any) -> Any:

@@ -10,8 +10,6 @@ from click.testing import CliRunner, Result
 
 from coord.cli.security.cert import cert
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture
 def certs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:

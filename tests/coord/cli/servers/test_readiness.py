@@ -8,8 +8,6 @@ import pytest
 from coord.cli.servers import readiness
 from coord.protocol.limits import MIB
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize(
     ("size_bytes", "timeout_s", "notice"),

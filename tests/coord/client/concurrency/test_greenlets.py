@@ -11,8 +11,6 @@ from coord.client.concurrency.portal import Portal
 from coord.errors import Misuse
 from coord.workers import App
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture
 def eventlet(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:

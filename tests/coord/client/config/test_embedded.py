@@ -23,8 +23,6 @@ from coord.client.config.embedded import (
 from coord.errors import Misuse, Unavailable
 from tests.waiting import until
 
-pytestmark = pytest.mark.quick
-
 
 def test_embedded_store_folder_is_private_to_the_user(tmp_path: Path) -> None:
     home = tmp_path / "a" / "b"

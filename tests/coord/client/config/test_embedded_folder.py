@@ -5,14 +5,11 @@ import shutil
 import socket
 import subprocess
 
-import pytest
 from click.testing import CliRunner
 
 from coord.cli.backups.embedded import stop
 from coord.client.config.embedded import place_of
 from coord.client.config.embedded_folder import read_owner, write_owner
-
-pytestmark = pytest.mark.quick
 
 
 def test_an_old_link_is_replaced_and_a_copy_of_the_project_owns_its_store(tmp_path):

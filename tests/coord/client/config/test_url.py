@@ -24,8 +24,6 @@ from coord.transport.settings import TlsFiles
 from coord.transport.tls_context import TlsContext
 from coord.workers import App
 
-pytestmark = pytest.mark.quick
-
 HOSTS = ("tls://10.0.0.1:7412", "tls://[::1]:7422")
 SECRET = "hunter2,;/?#[]@%ü hunter3"
 URL = url_text(HOSTS, "ann", SECRET)

@@ -18,8 +18,6 @@ from simulation.cluster.actors.users import user_ops, users_off, users_on
 from simulation.cluster.harness.client_script import Answer, Bench, puts
 from simulation.cluster.harness.lone_node import LoneNode
 
-pytestmark = pytest.mark.quick
-
 A = "tcp://a:1"
 ANN = Credentials("ann", "anns")
 ALL = Permission(Access.READWRITE, b"\0", b"\0")
@@ -283,7 +281,6 @@ def test_a_password_hashed_too_few_times_is_not_proved() -> None:
     assert talk.count(LogInProof) == 0
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(12))
 def test_each_write_is_done_once_whatever_happens_to_users_and_connections(seed) -> None:
     luck = Random(seed)

@@ -19,8 +19,6 @@ from coord.protocol.requests import ErrorReply, OpenWriter, Txn, TxnReply, Write
 from coord.protocol.waiting_claims import Demand
 from simulation.cluster.harness.client_script import CLUSTER, Bench
 
-pytestmark = pytest.mark.quick
-
 A, B = "tcp://a:1", "tcp://b:1"
 ANSWER = TxnReply(5, True, ())
 

@@ -1,7 +1,5 @@
 """Watches against scripted nodes: resuming, reassembly, credit."""
 
-import pytest
-
 from coord.client.sans_io.watches import BACKLOGS_MAX, CREDIT_STEP_BYTES
 from coord.errors import CoordError, ErrorCode, HistoryCompacted, Misuse
 from coord.protocol.codec import node_frames
@@ -17,8 +15,6 @@ from coord.protocol.frames import (
 )
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from simulation.cluster.harness.client_script import Bench, Sink
-
-pytestmark = pytest.mark.quick
 
 A, B = "tcp://a:1", "tcp://b:1"
 WISH = WatchCreate(0, b"k", b"l")

@@ -2,13 +2,9 @@
 
 import itertools
 
-import pytest
-
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Unavailable
 from coord.protocol.requests import ErrorReply, Put, PutReply, WriterReply
 from simulation.cluster.harness.client_script import Answer, Bench, puts, refusal, writing
-
-pytestmark = pytest.mark.quick
 
 A, B, C = "tcp://a:1", "tcp://b:1", "tcp://c:1"
 

@@ -14,8 +14,6 @@ from coord.gateway.rpc.cluster import Cluster
 from coord.protocol.requests import MembersReply, MemberState, MemberStatus
 from coord.testing.local import in_loop
 
-pytestmark = pytest.mark.quick
-
 rpc = etcdserverpb
 
 

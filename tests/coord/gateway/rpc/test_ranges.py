@@ -10,8 +10,6 @@ from coord.gateway.rpc.kv import read_all
 from coord.protocol.requests import RangeReply
 from coord.testing.local import LocalCluster, in_loop
 
-pytestmark = pytest.mark.quick
-
 
 class Behind:
     """A client whose member has yet to apply the last write."""

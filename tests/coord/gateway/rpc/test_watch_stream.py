@@ -18,8 +18,6 @@ from coord.gateway.rpc.watch import Watch
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.testing.local import in_loop, settle
 
-pytestmark = pytest.mark.quick
-
 
 class Scene:
     """A stream, and the client of the cluster behind it."""

@@ -10,8 +10,6 @@ from coord.gateway.wire import http2
 from coord.gateway.wire.http2 import PREFACE, Headers, Http2Connection, Stream, frame
 from coord.testing.local import in_loop, settle
 
-pytestmark = pytest.mark.quick
-
 DATA, HEADERS, RESET, SETTINGS, PUSH, PING, GO_AWAY, WINDOW, CONTINUATION = (
     0,
     1,

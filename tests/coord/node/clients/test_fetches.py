@@ -9,8 +9,6 @@ from coord.wal.scratch_file import ScratchFile
 from tests.coord.backup.one_node import Cluster
 from tests.coord.store.on_disk import pack_all
 
-pytestmark = pytest.mark.quick
-
 
 def start_fetch(scratch):
     cluster = Cluster()

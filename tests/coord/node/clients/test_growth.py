@@ -1,7 +1,5 @@
 """What a member with a full disk refuses, and how it gets out."""
 
-import pytest
-
 from coord.errors import ErrorCode
 from coord.node.state.maintenance import Maintenance
 from coord.protocol.frames import WriteFrame, WriteRejected, WriteReply
@@ -16,8 +14,6 @@ from coord.protocol.requests import (
     WriteOp,
 )
 from simulation.cluster.harness.lone_node import WRITER, LoneNode
-
-pytestmark = pytest.mark.quick
 
 _REFUSAL = ErrorReply(ErrorCode.NO_SPACE, "no disk space on n1; deletes still work")
 _LARGE = Put(b"doc", bytes(500_000))

@@ -1,13 +1,9 @@
 """A slow hash is computed once, however often its client repeats the frame."""
 
-import pytest
-
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import ReadFrame, WriteFrame
 from coord.protocol.requests import HashState, Put
 from simulation.cluster.harness.lone_node import WRITER, LoneNode
-
-pytestmark = pytest.mark.quick
 
 
 def large_node():

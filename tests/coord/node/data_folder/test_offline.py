@@ -15,8 +15,6 @@ from coord.wal.identity import Identity
 from coord.wal.segment import segment_name
 from coord.wal.wal import Wal
 
-pytestmark = pytest.mark.quick
-
 IDENTITY = Identity(7, 1)  # type: ignore[arg-type]
 
 
@@ -39,7 +37,6 @@ def contents(folder: Path) -> dict[str, tuple[bytes, int]]:
     return {file.name: (file.read_bytes(), file.stat().st_mtime_ns) for file in folder.iterdir()}
 
 
-@pytest.mark.long
 def test_everything_in_the_log_counts_and_nothing_on_the_disk_changes(tmp_path: Path) -> None:
     write(tmp_path)
     before = contents(tmp_path)

@@ -1,12 +1,8 @@
 """Reads wait for an index, then for the store; failed ones ask again until their deadline."""
 
-import pytest
-
 from coord.node.log.reads import GIVE_UP_MS, RETRY_MS, Reads, WaitingRead
 from coord.protocol.ids import LogIndex
 from coord.protocol.requests import Range
-
-pytestmark = pytest.mark.quick
 
 _OPS = (Range(b"k"),)
 

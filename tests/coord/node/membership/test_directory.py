@@ -1,15 +1,11 @@
 """Members are known by name at once, by client address once they introduced themselves."""
 
-import pytest
-
 from coord.node.membership.directory import Directory
 from coord.node.peers import Introduce
 from coord.node.settings import NodeSettings
 from coord.protocol.ids import ClusterId, NodeId
 from coord.protocol.levels import OLDEST_LEVEL
 from coord.raft.messages import Member, Membership
-
-pytestmark = pytest.mark.quick
 
 _SETTINGS = NodeSettings(
     cluster=ClusterId(9),

@@ -10,8 +10,6 @@ from coord.protocol.requests import ChangeMembers, MemberAct
 from coord.raft.membership import is_allowed_step, is_sound
 from coord.raft.messages import Member, Membership
 
-pytestmark = pytest.mark.quick
-
 N1, N2, N3 = (Member(node, f"n{node}", f"tcp://h{node}:1") for node in (1, 2, 3))
 THREE = Membership((1, 2, 3), directory=(N1, N2, N3))
 ALL = Health(1, frozenset((1, 2, 3, 4)), frozenset((4,)))

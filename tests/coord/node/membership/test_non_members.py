@@ -1,11 +1,7 @@
 """Who is remembered of those that spoke to a node and are no members."""
 
-import pytest
-
 from coord.node.membership.non_members import NonMembers
 from coord.protocol.requests import Caller
-
-pytestmark = pytest.mark.quick
 
 
 def test_caller_is_new_only_once_and_keeps_its_first_seen_time() -> None:

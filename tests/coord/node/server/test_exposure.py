@@ -12,8 +12,6 @@ from coord.node.serve import settings_from
 from coord.node.server.exposure import exposure, with_users, without_users
 from coord.node.server.links import links_of
 
-pytestmark = pytest.mark.quick
-
 
 def warnings(folder: Path, host: str, **more: Any) -> list[str]:
     listen: dict[str, Any] = {

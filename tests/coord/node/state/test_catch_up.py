@@ -1,14 +1,10 @@
 """The progress of a member that catches up."""
 
-import pytest
-
 from coord.node.state.catch_up import CatchUp
 from coord.protocol.frames import ReadFrame
 from coord.protocol.requests import CatchUpStatus, Status
 from coord.raft.messages import Append, Entry, EntryKind
 from tests.coord.node.one_of_three import ROUTE, Follower
-
-pytestmark = pytest.mark.quick
 
 
 def test_the_time_left_allows_for_new_writes():

@@ -1,12 +1,8 @@
 """A member moves large values to disk with its snapshots."""
 
-import pytest
-
 from coord.protocol.requests import Put
 from coord.store.snapshots.blocks import LARGE_MAGIC, LEAN_MAGIC
 from tests.coord.node.state.test_packing_pace import _saving_leader, _write
-
-pytestmark = pytest.mark.quick
 
 SIZE = 20_000
 

@@ -22,8 +22,6 @@ from simulation.cluster.checks.reference_store import DumbStore
 from simulation.cluster.harness.feed import Feed
 from simulation.cluster.harness.store_ops import Draws
 
-pytestmark = pytest.mark.quick
-
 
 def values(feed: Feed, key: bytes, revision: int) -> list[bytes]:
     reply = feed.store.read(Range(key, revision=revision))
@@ -187,7 +185,6 @@ def test_one_huge_revision_is_freed_in_slices_too() -> None:
     assert not feed.store._space.tombstones
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_stores_that_tidy_or_restore_at_different_times_stay_byte_identical(seed: int) -> None:
     random = Random(seed)

@@ -2,12 +2,8 @@
 
 import random
 
-import pytest
-
 from coord.protocol.model import Cause, KeyValue
 from coord.store.mvcc.history import Change, History, Record
-
-pytestmark = pytest.mark.quick
 
 
 def test_prefixes_select_the_same_events_whatever_the_folders():

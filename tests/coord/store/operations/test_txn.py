@@ -29,8 +29,6 @@ from coord.store.mvcc.history import Change
 from simulation.cluster.harness.feed import Feed
 from simulation.cluster.harness.lone_node import LoneNode
 
-pytestmark = pytest.mark.quick
-
 EQ, GT, LT, NE = (
     CompareResult.EQUAL, CompareResult.GREATER, CompareResult.LESS, CompareResult.NOT_EQUAL,
 )  # fmt: skip

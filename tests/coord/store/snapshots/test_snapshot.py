@@ -43,8 +43,6 @@ from simulation.cluster.checks.reference_store import DumbStore
 from simulation.cluster.harness.feed import Feed, load
 from simulation.cluster.harness.store_ops import Draws
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).parents[3] / "golden" / "store-1.snapshot"
 
 
@@ -184,7 +182,6 @@ def test_another_format_version_is_named_in_the_refusal() -> None:
     assert refused.value.code == ErrorCode.WRONG_VERSION
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_sliced_snapshot_shows_its_initial_state_despite_concurrent_writes(
     seed: int,
@@ -266,7 +263,6 @@ print(feed.store.revision, feed.store.digest().hex())
 """
 
 
-@pytest.mark.long
 def test_processes_with_different_hash_seeds_agree_on_every_byte() -> None:
     found = {
         subprocess.run(

@@ -10,8 +10,6 @@ from simulation.chaos.cluster.records import (
     violations,
 )
 
-pytestmark = pytest.mark.quick
-
 
 def _clean() -> tuple[WriterRecord, WatcherRecord, dict[bytes, Found]]:
     writer = WriterRecord(acknowledged={b"a": 2, b"b": 3}, unknown=[b"c", b"d"], undone=[b"e"])

@@ -12,8 +12,6 @@ from simulation.chaos.jobs.observer import check_pace
 from simulation.chaos.jobs.plan import FEW, PACED, Kind, draw_kind, make_call
 from simulation.jobs.job_rules import Entry
 
-pytestmark = pytest.mark.quick
-
 ID = JobId("chaos", "5" + "0" * 20)
 
 

@@ -14,8 +14,6 @@ from simulation.cluster.faults import (
 )
 from simulation.cluster.raft_world import RaftWorld
 
-pytestmark = pytest.mark.quick
-
 
 def _world(nodes: int = 3) -> RaftWorld:
     world = RaftWorld(1, Swarm(nodes=nodes, fault_ms=2_000.0))

@@ -20,8 +20,6 @@ from coord.wal.interfaces import Recovered
 from simulation.cluster.checks.invariants import RaftChecks
 from simulation.cluster.violation import Violation
 
-pytestmark = pytest.mark.quick
-
 _MEMBERS = Membership((1, 2, 3))
 _EMPTY = Recovered(HardState(), None, ())
 

@@ -4,12 +4,8 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-import pytest
-
 from coord.testing.local import in_loop
 from simulation.cluster.harness.relay import Relay
-
-pytestmark = pytest.mark.quick
 
 
 async def _echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

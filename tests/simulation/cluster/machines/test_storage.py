@@ -2,8 +2,6 @@
 
 from random import Random
 
-import pytest
-
 from coord.protocol.ids import NodeId
 from coord.raft.messages import ChunkRead, ChunkReceived, ChunkWanted, SnapshotInstalled, Written
 from coord.wal.interfaces import SnapshotSaved
@@ -11,8 +9,6 @@ from simulation.cluster.harness.log_driver import raw_snapshot
 from simulation.cluster.harness.logs import OWNER, entry, meta, write
 from simulation.cluster.machines.disk import SimulatedDisk
 from simulation.cluster.machines.storage import SimulatedStorage
-
-pytestmark = pytest.mark.quick
 
 
 def on(disk: SimulatedDisk) -> SimulatedStorage:

@@ -12,10 +12,7 @@ from tests.workers.console.api.service import console, running
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.foreign,
-    pytest.mark.long,
     pytest.mark.timeout(600),
-    pytest.mark.extended,
 ]
 HERE = Path(__file__).parent
 

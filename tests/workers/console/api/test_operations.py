@@ -433,7 +433,6 @@ def test_refusals_of_the_protocol_are_json(api):
     assert replies[0].headers["allow"] == "POST"
 
 
-@pytest.mark.foreign
 @pytest.mark.skipif(not (EXAMPLE / "node_modules").exists(), reason="make test-all installs it")
 def test_the_typescript_example_runs_with_a_generated_client(api, proxy):
     environment = os.environ | {"COORD_URL": proxy, "COORD_TOKEN": api.tokens["operator"]}

@@ -21,8 +21,6 @@ from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.testing.kit import AsyncKit
 from tests.workers.console.conftest import ADDRESS
 
-pytestmark = pytest.mark.extended
-
 httpx = pytest.importorskip("httpx")
 pytest.importorskip("starlette")
 

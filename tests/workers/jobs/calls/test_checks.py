@@ -19,8 +19,6 @@ from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.schedules.checks import check_schedule
 from coord.workers.schedules.schedule import Every, Once, Schedule
 
-pytestmark = pytest.mark.quick
-
 BAD_JOBS: tuple[dict[str, Any], ...] = (
     {"result_ttl_ms": -5},
     {"result_ttl_ms": TIME_MS_MAX + 1},

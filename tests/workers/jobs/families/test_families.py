@@ -26,7 +26,6 @@ from coord.workers.jobs.operations import cancellation, fan_outs
 from coord.workers.jobs.queries import descendants, newest
 from coord.workers.steward import families, family_stops
 
-pytestmark = pytest.mark.quick
 app = App(strict=True)
 app.declare_limit("provider", Limit(rate=2, period="1s"))
 sent = Counter()

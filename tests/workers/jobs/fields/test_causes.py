@@ -9,8 +9,6 @@ from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.states import State
 
-pytestmark = pytest.mark.quick
-
 
 def told(error: Exception) -> str:
     try:

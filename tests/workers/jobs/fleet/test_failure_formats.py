@@ -3,7 +3,6 @@
 from pathlib import Path
 
 import msgspec
-import pytest
 
 from coord.workers.jobs.fields.cause_codes import KEY_EXPIRED
 from coord.workers.jobs.job import Attempt, Job, JobOutcome, Turn
@@ -11,7 +10,6 @@ from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import StageRun
 from coord.workers.steward.retry_turns import TurnEntry
 
-pytestmark = pytest.mark.quick
 GOLDEN = Path(__file__).parents[3] / "golden" / "failures-level-9.jsonl"
 RECORDS = (
     Job("pay", history=(Attempt(1, "@encoded(zlib)AAAA", _encoded_headline="@encoded(zlib)AA=="),)),

@@ -14,8 +14,6 @@ from coord.workers.jobs.fleet.functions import (
 )
 from coord.workers.jobs.job import Job
 
-pytestmark = pytest.mark.quick
-
 KNOWN = KnownFunctions(functions={"send": Parameters(("to",), ("body",), types="x")})
 
 

@@ -3,7 +3,6 @@
 from pathlib import Path
 
 import msgspec
-import pytest
 
 from coord.workers import App, Kit, Overlap, PipelineBuilder, RunInfo
 from coord.workers.flows.records import Kind, Record, Status
@@ -15,7 +14,6 @@ from coord.workers.jobs.lifecycle.partition_records import mark_key
 from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.timetable.intervals import Cause, Interval
 
-pytestmark = pytest.mark.quick
 GOLDEN = Path(__file__).parents[3] / "golden" / "defaults-level-8.jsonl"
 PATIENT = Job("send", backoff=FORMER_DEFAULT_BACKOFF)
 RECORDS = (

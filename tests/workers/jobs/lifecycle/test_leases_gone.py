@@ -1,7 +1,5 @@
 """Endings kept under a lease that is gone by then: what keeps one is tried again with another."""
 
-import pytest
-
 from coord.protocol.requests import LeaseRevoke
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.calls.new_job import WhenTaken
@@ -9,8 +7,6 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
-
-pytestmark = pytest.mark.quick
 
 UNIQUE = Job("send", unique="h")
 

@@ -18,8 +18,6 @@ from coord.workers.jobs.operations.bulk_cancel import cancel_waiting
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 
-pytestmark = pytest.mark.quick
-
 NOW, LATE = 1_800_000_000_000, 9_000_000_000_000
 
 

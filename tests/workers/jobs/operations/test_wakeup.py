@@ -1,15 +1,11 @@
 """Jobs that snooze keep their log and progress, count their attempts anew, and can be woken."""
 
-import pytest
-
 from coord.protocol.model import KeyValue
 from coord.workers import App, Backoff, Context, Kit, Snooze, State
 from coord.workers.child_protocol import Snoozed
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lifecycle.transitions import DueKind, due_put
 from coord.workers.worker.held_job import HeldJob
-
-pytestmark = pytest.mark.quick
 
 SECOND = Backoff(base_ms=1_000, factor=1.0, jitter=0.0)
 

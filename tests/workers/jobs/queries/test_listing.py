@@ -12,8 +12,6 @@ from coord.workers.jobs.job import JobOutcome, encode_outcome
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 
-pytestmark = pytest.mark.quick
-
 ENDED = {State.CANCELLED: range(0, 3000, 900), State.EXPIRED: range(7, 3000, 700)}
 
 

@@ -20,8 +20,6 @@ from coord.workers import (
     listed,
 )
 
-pytestmark = pytest.mark.quick
-
 app = App()
 
 

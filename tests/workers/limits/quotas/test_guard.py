@@ -28,8 +28,6 @@ from coord.workers.outbox.receipts import enqueue_rows
 from coord.workers.outbox.rows import Row
 from simulation.jobs.harness.job_world import JobWorld, at_work
 
-pytestmark = pytest.mark.quick
-
 JOB = Job("f")
 GOLDEN = json.loads((Path(__file__).parents[3] / "golden" / "quotas-1.json").read_text())
 

@@ -25,8 +25,6 @@ from coord.workers.timetable.times import parse_time
 from simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld, in_world
 from simulation.jobs.harness.steward_term import new_term
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).parents[3] / "golden" / "schedule-action-2.json"
 NAMES = ["a", "b", "c"]
 MANY = [f"n{number:03}" for number in range(70)]  # more than are edited at once

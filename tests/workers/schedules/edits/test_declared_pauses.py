@@ -8,8 +8,6 @@ from coord.workers import App, Context, Kit
 from coord.workers.schedules.edits.history import Version, pauses_in_force
 from coord.workers.schedules.schedule import Edit, decode, encode
 
-pytestmark = pytest.mark.quick
-
 PEOPLE = {
     "nobody": (lambda store: None, [3, 4]),
     "pause again": (lambda store: (store.resume("s"), store.pause("s", by="ann")), []),

@@ -24,7 +24,7 @@ from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from simulation.jobs.harness.steward_term import new_term
 from tests.workers.console.served import bury
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = pytest.mark.integration
 
 
 def test_a_role_for_one_schedule_gets_a_warning_instead_of_the_event(

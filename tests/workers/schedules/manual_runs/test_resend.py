@@ -3,8 +3,6 @@
 import asyncio
 from contextlib import suppress
 
-import pytest
-
 from coord.errors import Refused, Unavailable
 from coord.testing.local import LocalCluster
 from coord.workers import Cron, Job, Schedule, ScheduleStore, State
@@ -12,8 +10,6 @@ from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.store import JobStore
 from simulation.jobs.harness.hand_worker import HandWorker
 from tests.dates import far_cron, far_day
-
-pytestmark = pytest.mark.quick
 
 
 async def corrected_push(client):

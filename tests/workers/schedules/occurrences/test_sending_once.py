@@ -12,8 +12,6 @@ from coord.workers.schedules.schedule import Overlap
 from coord.workers.timetable.calendar import Gap
 from simulation.jobs.harness.schedule_world import PLACES, in_world
 
-pytestmark = pytest.mark.quick
-
 app = App()
 sent = []
 starts = []

@@ -11,8 +11,6 @@ from coord.workers.schedules.scheduler.unfinished_runs import StoppedRuns
 from coord.workers.timetable.times import parse_time
 from simulation.jobs.harness.schedule_world import ScheduleWorld, in_world, minutely
 
-pytestmark = pytest.mark.quick
-
 HOUR_MS = 3_600_000
 OFFER = Schedule("s", Job("push", {"price": 10}), Cron("0 12 * * *"), overlap=Overlap.ALLOW)
 

@@ -5,8 +5,6 @@ import pytest
 from coord.errors import Misuse
 from coord.workers import App, Kit, Pipeline, Stage, listed
 
-pytestmark = pytest.mark.quick
-
 app = App()
 RANGE = {"day": "2031-03-28", "last_day": "2031-03-31", "zone": "Europe/Berlin"}  # summer time
 

@@ -1,7 +1,5 @@
 """Due times that meet the job before them, and those nobody fired in time."""
 
-import pytest
-
 from coord.testing.local import settle
 from coord.workers.jobs.states import State
 from coord.workers.schedules.schedule import (
@@ -17,8 +15,6 @@ from simulation.jobs.harness.schedule_world import (
     in_world,
     minutely,
 )
-
-pytestmark = pytest.mark.quick
 
 
 @in_world

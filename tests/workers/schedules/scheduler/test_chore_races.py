@@ -3,8 +3,6 @@
 import asyncio
 from collections.abc import Iterable
 
-import pytest
-
 from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, settle
 from coord.workers.schedules.schedule import Cron
@@ -16,8 +14,6 @@ from simulation.jobs.harness.schedule_world import (
     in_world,
     minutely,
 )
-
-pytestmark = pytest.mark.quick
 
 
 class _Slow(LocalClient):

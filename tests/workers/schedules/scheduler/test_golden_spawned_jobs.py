@@ -10,8 +10,6 @@ from coord.workers.jobs.families.index import FamilyKeys
 from coord.workers.jobs.job import decode_job, encode_job
 from coord.workers.schedules.scheduler.requested_runs import StopRequest
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).parents[3] / "golden" / "fan_outs"
 RUN = "promo/0000000000000001-19ca8a03e80"
 

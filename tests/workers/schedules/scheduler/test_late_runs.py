@@ -29,7 +29,6 @@ from coord.workers.values.classes import fields_of
 from tests.workers.pipelines.sales import doctor
 from tests.workers.schedules.scheduler.test_merging import without_workers
 
-pytestmark = pytest.mark.quick
 START = datetime(2026, 1, 1, tzinfo=UTC)
 GOLDEN = Path(__file__).parents[3] / "golden" / "late-runs-level-10.jsonl"
 

@@ -24,7 +24,6 @@ from coord.workers import (
     all_done,
 )
 
-pytestmark = pytest.mark.quick
 START = datetime(2026, 1, 1, tzinfo=UTC)
 
 

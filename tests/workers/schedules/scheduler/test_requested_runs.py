@@ -43,7 +43,7 @@ from simulation.jobs.harness.steward_term import new_term
 from tests.dates import far_cron, far_day
 from tests.workers.schedules.stopped_run import add_stopped_run
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = pytest.mark.integration
 GOLDEN = Path(__file__).parents[3] / "golden" / "run-request-1.json"
 ROLES = {
     "mia": roles.operator(b"coord/", (), ["push-*"]),

@@ -34,7 +34,6 @@ from coord.workers.schedules.scheduler import unfinished_runs
 from coord.workers.schedules.scheduler.deadlines import DeadlineChore
 from coord.workers.steward.sending_runs import SendingRunChore
 
-pytestmark = pytest.mark.quick
 START = "2026-03-01T08:59:59Z"
 DAY = "2026-03-01"
 DUE_UNIX_MS = 1_772_355_600_000

@@ -14,8 +14,6 @@ from coord.workers.schedules.sheets.export import write_template
 from coord.workers.schedules.sheets.headings import Parameters, find_columns
 from coord.workers.schedules.sheets.rows import Style, with_cells
 
-pytestmark = pytest.mark.quick
-
 GOLDEN = Path(__file__).parents[3] / "golden" / "schedule-imports-5.jsonl"
 app = App()
 

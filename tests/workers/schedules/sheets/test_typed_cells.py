@@ -13,8 +13,6 @@ from coord.workers.schedules.sheets.cells import (
 )
 from coord.workers.schedules.sheets.rows import read_dates
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize(
     ("typed", "days"),

@@ -25,8 +25,6 @@ from coord.workers.worker_registry import send_slots
 from tests.waiting import until_async
 from tests.workers.worker.test_neighbours import APP
 
-pytestmark = pytest.mark.quick
-
 AUTO = {"processes": "auto", "preload": True}
 CHILD_BYTES = 50 << 20
 

@@ -4,8 +4,6 @@ import pytest
 
 from coord.workers.worker.children.failure_streaks import Streak
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize(
     ("times_s", "is_due"), [((0, 1, 300), True), ((0, 900), False), (range(300), False)]

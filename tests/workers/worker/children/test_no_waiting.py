@@ -20,8 +20,6 @@ from coord.workers.worker.shutdown import Urgency
 from tests.workers.worker.test_lost_workers import Shop
 from tests.workers.worker.test_neighbours import APP
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize(("busy_s", "has_room"), [(0, True), (2 * STUCK_S, False)])
 @in_loop

@@ -14,8 +14,6 @@ from coord.workers.worker.children.failure_streaks import INTERVAL_S
 from coord.workers.worker.children.recycler import Recycler
 from simulation.cluster.virtual_loop import VirtualLoop, pause
 
-pytestmark = pytest.mark.quick
-
 IMPORT_S = 2.0
 LEFTOVER_WAIT_S = 600
 

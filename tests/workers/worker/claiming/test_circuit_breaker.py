@@ -121,7 +121,6 @@ async def test_a_retry_waits_for_a_busy_worker_only_with_its_last_attempt(
             assert (outcome.state, outcome.worker, outcome.attempt) == (State.DONE, "busy", 5)
 
 
-@pytest.mark.long
 def test_last_attempts_under_a_limit_do_not_keep_returning_to_the_workers_that_left_them() -> None:
     # A rate admits three jobs in turn to three idle workers, each to one on which it has failed.
     assert run_seed(469194617).failure == ""

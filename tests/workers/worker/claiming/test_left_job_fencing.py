@@ -12,8 +12,6 @@ from coord.workers.jobs.lifecycle.transitions import IN_READY, LIMITED
 from coord.workers.worker.claiming.unrunnable_jobs import LeftJobs
 from simulation.jobs.harness.job_world import TTL_MS, JobWorld
 
-pytestmark = pytest.mark.quick
-
 JOB = Job("f", limits=("api",))
 ITEM = b"500000000000000010000"
 

@@ -40,8 +40,6 @@ from coord.workers.worker.held_job import (
     decide_next_step,
 )
 
-pytestmark = pytest.mark.quick
-
 NOW = 1_700_000_000_000
 PLACES = Places()
 AT = PLACES.queue("mail")

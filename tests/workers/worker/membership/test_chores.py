@@ -25,8 +25,6 @@ from coord.workers.worker.membership.chores import (
 from simulation.jobs.harness.job_world import JobWorld, at_work
 from tests.waiting import TIMEOUT_S
 
-pytestmark = pytest.mark.quick
-
 WORKERS = Path(__file__).parents[4] / "workers"
 NAMES = [chore.name for chore in on_demand_chores(Places(), WallTimer())]
 

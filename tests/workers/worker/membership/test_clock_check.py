@@ -12,8 +12,6 @@ from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.worker.membership.clock_check import ClockCheck
 from simulation.jobs.harness.samples import status
 
-pytestmark = pytest.mark.quick
-
 HOURS_MS = 8 * 3_600_000
 
 

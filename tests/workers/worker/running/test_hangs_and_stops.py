@@ -19,8 +19,6 @@ from simulation.jobs.schedule_programs import LoopTimer
 from tests.virtual_time import on_virtual_clock
 from tests.waiting import until_async
 
-pytestmark = pytest.mark.quick
-
 app = App()
 
 
@@ -110,7 +108,6 @@ async def working(cluster, **settings):
         await running
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "args", "hangs"),
     [

@@ -3,8 +3,6 @@
 import asyncio
 from contextlib import asynccontextmanager
 
-import pytest
-
 from coord.recipes.parts.timer import WallTimer
 from coord.testing.local import in_loop, settle
 from coord.workers import App, Context, Job, JobStore, State
@@ -17,8 +15,6 @@ from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 from tests.waiting import TIMEOUT_S
-
-pytestmark = pytest.mark.quick
 
 SLOTS = 4
 

@@ -21,8 +21,6 @@ from tests.coord.cli.jobs.conftest import JobCommands
 from tests.waiting import TIMEOUT_S
 from tests.workers.console.served import bury
 
-pytestmark = pytest.mark.quick
-
 
 def test_top_prints_once_without_a_terminal(coord_command: JobCommands) -> None:
     asyncio.run(_filled(coord_command))

@@ -22,8 +22,6 @@ from coord.workers.schedules.schedule import ScheduleState
 from coord.workers.schedules.store import Listed
 from coord.workers.worker_registry import WorkerEntry, read_live_workers
 
-pytestmark = pytest.mark.quick
-
 KNOWN = KnownFunctions(functions={"send": Parameters(("to",))})
 
 

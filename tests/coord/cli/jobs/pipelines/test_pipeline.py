@@ -20,8 +20,6 @@ from simulation.jobs.harness.hand_worker import HandWorker
 from simulation.jobs.harness.steward_term import new_term
 from tests.coord.cli.jobs.conftest import JobCommands
 
-pytestmark = pytest.mark.quick
-
 SPEC = {
     "name": "nightly",
     "stages": [

@@ -15,8 +15,6 @@ from coord.workers.jobs.job import Job, JobId
 from simulation.jobs.harness.steward_term import new_term
 from tests.coord.cli.jobs.conftest import JobCommands
 
-pytestmark = pytest.mark.quick
-
 
 def _steward(coord_command: JobCommands) -> None:
     """Let the chore of gates do what there is to do."""
@@ -120,7 +118,6 @@ def test_what_show_prints_as_json_sets_the_same_gate_again(coord_command: JobCom
     assert first["condition"]["of"][2] == {"type": "time", "at_unix_ms": 1_795_366_800_000}
 
 
-@pytest.mark.long
 def test_watched_gate_list_is_reprinted_on_change(
     coord_command: JobCommands, told_to_end: Callable[[], None]
 ) -> None:

@@ -9,8 +9,6 @@ from coord.workers.jobs.job import Job
 from coord.workers.limits.pauses import pause_limit
 from tests.coord.cli.jobs.conftest import JobCommands
 
-pytestmark = pytest.mark.quick
-
 
 def _enqueue(coord_command: JobCommands, count: int, *limits: str) -> list[str]:
     async def enqueue() -> list[str]:

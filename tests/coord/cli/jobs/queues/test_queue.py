@@ -14,8 +14,6 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from simulation.jobs.harness.hand_worker import HandWorker
 
-pytestmark = pytest.mark.quick
-
 
 def enqueued(command: Any, queue: str = "mail", name: str = "send") -> JobId:
     found: JobId = asyncio.run(command.store.enqueue(queue, Job(name)))
@@ -63,7 +61,6 @@ def test_a_queue_is_shown_with_what_comes_next(coord_command: Any) -> None:
     assert json.loads(coord_command("queue", "show", "mail", "-w", "json").stdout)
 
 
-@pytest.mark.long
 def test_a_watched_queue_is_shown_again_when_it_changes(
     coord_command: Any, told_to_end: Callable[[], None]
 ) -> None:

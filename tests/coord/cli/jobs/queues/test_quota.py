@@ -10,8 +10,6 @@ from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
 from tests.coord.cli.jobs.conftest import JobCommands
 
-pytestmark = pytest.mark.quick
-
 
 def test_a_full_quota_is_named_everywhere(coord_command: JobCommands) -> None:
     coord_command("quota", "set", "queue.default", "--max-jobs", "1")

@@ -20,8 +20,6 @@ from coord.testing.local import LocalCluster
 from tests.coord.cli.jobs.conftest import SteppingClient
 from tests.dates import far_cron
 
-pytestmark = pytest.mark.quick
-
 SET = ("set", "report", "--cron", "0 7 * * MON-FRI", "--zone", "Europe/Berlin")
 JOB = ("--job", "send", "to=ann", "pages=[1, 2]")
 
@@ -233,7 +231,6 @@ def test_with_an_application_the_job_is_checked_and_its_options_hold(
     assert schedule("set", "report", "--every", "5", "-A", "no.such:app").exit_code == 2
 
 
-@pytest.mark.long
 def test_a_watched_list_is_printed_again_when_it_changes(schedule: Schedules) -> None:
     schedule(*SET, *JOB)
     (kv,) = asyncio.run(schedule.cluster.client().get("coord/schedule/spec/report")).kvs

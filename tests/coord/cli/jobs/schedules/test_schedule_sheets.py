@@ -3,12 +3,8 @@
 import json
 from pathlib import Path
 
-import pytest
-
 from coord.workers.schedules.edits.edits import OLD_RUNS
 from tests.coord.cli.jobs.declarations.test_apply import coord  # noqa: F401
-
-pytestmark = pytest.mark.quick
 
 HEAD = "name,title,job,days,time,args.text\n"
 ROWS = "a,Lunch,push,daily,12:00,Soup for 9.99\nb,Breakfast,push,daily,8:00,Tea\n"
@@ -34,7 +30,6 @@ def test_an_import_shows_its_changes_asks_and_can_be_edited_and_exported(coord):
     assert coord.json("schedule", "import", "out.csv")["unchanged"] == 2
 
 
-@pytest.mark.long
 def test_only_a_whole_sheet_suggests_removals(coord):  # noqa: F811
     Path("p.csv").write_text(HEAD + ROWS)
     coord("schedule", "import", "p.csv", "--source", "menu", "--yes")
@@ -70,7 +65,6 @@ def test_a_large_import_shows_its_progress(coord, monkeypatch):  # noqa: F811
     assert said.index("64 of 70 checked") < said.index("70 of 70 checked")
 
 
-@pytest.mark.long
 def test_a_conflict_shows_both_values_and_can_be_resolved(coord):  # noqa: F811
     Path("p.csv").write_text(HEAD + ROWS)
     coord("schedule", "import", "p.csv", "--yes")

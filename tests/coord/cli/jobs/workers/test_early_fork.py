@@ -26,7 +26,6 @@ pytestmark = [
     pytest.mark.skipif(
         sys.platform != "linux", reason="this machine has no Linux, where workers fork"
     ),
-    pytest.mark.extended,
 ]
 COORD = Path(sys.executable).with_name("coord")
 

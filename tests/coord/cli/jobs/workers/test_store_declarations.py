@@ -21,10 +21,8 @@ from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
     pytest.mark.real_start,
     pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux"),
-    pytest.mark.extended,
 ]
 COORD = (sys.executable, "-m", "coord")
 SHOP = """{first}
