@@ -20,7 +20,7 @@ from tests.violations import guaranteed
 
 HERE = Path(__file__).parent
 SAMPLE_EVERY = 10
-QUICK_CPU_S = 44
+QUICK_CPU_S = 40
 """The budget of `make test`, without the start of pytest and the smoke test."""
 IMPORT_CPU_S = 0.08
 """What it costs to compile a test file, and to collect it in each of two processes."""
