@@ -7,6 +7,7 @@ Run as a program, this module reads a request from standard input, and prints th
 """
 
 import asyncio
+import importlib
 import resource
 import sys
 from contextlib import suppress
@@ -46,7 +47,7 @@ class WorkbookProcesses:
 
         Raises:
             Misuse: also if the file exceeds a limit.
-            Unavailable: the machine is too busy to read it in time.
+            Unavailable: the machine is too busy to read it in time, or the process has failed.
         """
         try:
             async with asyncio.timeout(WAIT_S_MAX), self._turn:
@@ -75,8 +76,13 @@ async def _run_process(request: bytes) -> bytes:
         with suppress(ProcessLookupError):  # it has already ended
             process.kill()
         await process.wait()
-    if process.returncode:
+    if (exit_code := await process.wait()) < 0:  # the system enforces the limits with signals
         raise Misuse(_TOO_LARGE)
+    if exit_code:
+        raise Unavailable(
+            f"the process that reads workbooks failed with exit code {exit_code}, and nothing was "
+            "imported; see the console's log, or save the table as CSV UTF-8"
+        )
     return output
 
 
@@ -109,18 +115,28 @@ def _limit(kind: int, maximum: int) -> None:
         resource.setrlimit(kind, (maximum, maximum))
 
 
+def _load_openpyxl() -> None:
+    """Import openpyxl before the limit on memory is set, so that it does not count."""
+    # openpyxl would import NumPy, whose threads reserve memory for each core, even afterwards.
+    sys.modules["numpy"] = None  # type: ignore[assignment]
+    with suppress(ImportError):  # `read_workbook` names the extra that is missing
+        importlib.import_module("openpyxl")
+
+
 def main() -> None:
     """Answer one request."""
     data, sheet, cpu_s_max = msgspec.msgpack.decode(sys.stdin.buffer.read())
+    too_large = msgspec.msgpack.encode(_TOO_LARGE)  # while there is still memory
+    _load_openpyxl()
     _limit(resource.RLIMIT_CPU, cpu_s_max)
     _limit(resource.RLIMIT_AS, own_memory().address_space + MEMORY_BYTES_MAX)
     try:
-        reply = _read(data, sheet)
+        reply = msgspec.msgpack.encode(_read(data, sheet))
     except Misuse as error:
-        reply = str(error)
+        reply = msgspec.msgpack.encode(str(error))
     except MemoryError:
-        reply = _TOO_LARGE
-    sys.stdout.buffer.write(msgspec.msgpack.encode(reply))
+        reply = too_large
+    sys.stdout.buffer.write(reply)
 
 
 if __name__ == "__main__":

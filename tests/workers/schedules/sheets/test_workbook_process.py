@@ -49,3 +49,17 @@ def test_the_wait_is_limited(monkeypatch):
     monkeypatch.setattr(workbook_process, "WAIT_S_MAX", 0.01)
     with pytest.raises(Unavailable, match="try again later"):
         read(xlsx())
+
+
+def test_the_memory_that_numpy_would_reserve_does_not_count(tmp_path, monkeypatch):
+    """This stand-in reserves as much as NumPy does on eight cores."""
+    (tmp_path / "numpy.py").write_text("import mmap\nreserved = mmap.mmap(-1, 360 << 20)\n")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
+    assert read(xlsx()) == asyncio.run(read_workbook(xlsx()))
+
+
+def test_a_broken_installation_is_not_blamed_on_the_workbook(tmp_path, monkeypatch):
+    (tmp_path / "openpyxl.py").write_text("raise SystemExit(3)")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
+    with pytest.raises(Unavailable, match="failed with exit code 3"):
+        read(xlsx())
