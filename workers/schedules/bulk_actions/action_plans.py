@@ -88,6 +88,7 @@ class Planned:
         guards: the conditions under which the plan was made; the edit fails if one does not hold.
         source: for an import, the name of its sheet, if it has anything to record.
         row_key: for an import, as in `Edit`.
+        resumes: for an import, whether the importer has chosen to end all pauses.
         skipped_unix_ms: for a skip, the scheduled time that it skips.
     """
 
@@ -109,6 +110,7 @@ class Planned:
     guards: tuple[Compare, ...] = ()
     source: str | None = None
     row_key: str = ""
+    resumes: bool = False
     skipped_unix_ms: int = 0
 
     @property
@@ -185,7 +187,8 @@ class Planner:
     ) -> Planned:
         """Plan a creation, edit or removal; with `keeps_stops`, no pause or skip ends.
 
-        The exception is an import, which can end the pause that its own sheet has made.
+        The exception is an import, which can end the pause that its own sheet has made, and any
+        pause if it `resumes`.
         """
         old = plan.before
         warnings = list[str]()
@@ -200,7 +203,12 @@ class Planner:
             warnings.append(f"{describe_edit(history[-1], 'removed')}; this brings it back")
             previous = last_schedule(history)
         if previous is not None and keeps_stops:
-            if previous.paused and not new.paused and plan.source is not None:
+            if plan.resumes:
+                pauses = await self._read_active_pauses(await self._read_history(plan.name))
+                plan = evolve(plan, withdraws=tuple(pause.number for pause in pauses))
+                previous = stops.with_pause(previous, 0, self._now)
+                new = replace(new, paused=False)
+            elif previous.paused and not new.paused and plan.source is not None:
                 previous, withdrawn = await self._end_pauses_of_sheet(previous, plan.source)
                 plan = evolve(plan, withdraws=withdrawn)
             if previous.paused and not new.paused:

@@ -359,6 +359,8 @@ class Actions:
         author = self.author
         plans = work.plans
         changed = [name for name in names if name in work.changed]
+        if author.what == "import":  # it also records rows whose schedules stay as they are
+            changed = [name for name in changed if plans[name].is_change] or changed
         if work.opened:
             with _raise_maybe_done_if_changed(work):
                 await work.opened.end(changed)
