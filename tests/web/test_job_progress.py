@@ -30,7 +30,7 @@ def test_a_committed_row_is_waiting(shop, row_id, endpoints):
     assert shop.app.workers() == []
     assert shop.app.progress(row_id) == WAITING
     with pytest.raises(NotRelayed):
-        shop.app.handle(row_id)
+        shop.app.handle(row_id).status()
     for unknown in ("0" * 32, "nonsense"):
         with pytest.raises(UnknownJob):
             shop.app.progress(unknown)

@@ -72,6 +72,7 @@ lazy from coord.workers.codecs.codec import Codec
 lazy from coord.workers.events.subscription import Subscription
 lazy from coord.workers.jobs.queries.queue_patterns import check_queue_or_pattern
 lazy from coord.workers.jobs.store import JobStore
+lazy from coord.workers.jobs.waiting_rows import OutboxRead, RowFilter
 
 
 def _is_called_by_coord() -> bool:
@@ -160,7 +161,11 @@ class AppBase:
         self._read_from = read_from
         self._access = access
         self._connections = Connections(
-            connect or self._connect, self.places, self.timer, make_sealer(self.codecs)
+            connect or self._connect,
+            self.places,
+            self.timer,
+            make_sealer(self.codecs),
+            self._read_outboxes,
         )
         self._own_connections = self._connections
         self._stores: WeakKeyDictionary[JobStore, dict[object, object]] = WeakKeyDictionary()
@@ -172,7 +177,9 @@ class AppBase:
         """The context variables at the last declaration, which the test kit restores for jobs."""
         self._outboxes: list[Any] = []
         """Each `Outbox` that names its database, and that workers therefore relay."""
-        self._relays: dict[object, tuple[Any, Any]] = {}
+        self._outbox_tables: set[str] = set()
+        """The table of every `Outbox`, including those that name no database."""
+        self._relays: dict[Any, tuple[Any, Any]] = {}
         """The table and the database of each `Relay` that runs in this process."""
         # Django imports some modules of a project only during its tests.
         is_in_test = under_test.is_unittest_running() and not _is_django_testing()
@@ -362,6 +369,10 @@ class AppBase:
     ) -> None:
         """Raise BadArguments if a worker would refuse a stored call; see `Signature.check`."""
         self._jobs[name].signature.check(args, unseen)
+
+    async def _read_outboxes(self, wanted: RowFilter) -> list[OutboxRead]:
+        """Find the selected jobs in the application's outboxes."""
+        return []
 
     def _prepare_for_worker(self) -> None:
         """Prepare a framework in a worker's process; raise AppNotFound if its checks fail."""

@@ -32,8 +32,10 @@ from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 lazy from coord.client.concurrency.portal import Portal
 lazy from coord.client.concurrency.shield import outlasting
+lazy from coord.workers.jobs.job_space import JobSpace
 lazy from coord.workers.jobs.operations.signals import Seal
 lazy from coord.workers.jobs.store import JobStore
+lazy from coord.workers.jobs.waiting_rows import ReadOutboxes
 
 type Connect = Callable[[], AbstractAsyncContextManager[JobClient]]
 
@@ -50,8 +52,14 @@ class Connections:
     """The clients of one application in one process."""
 
     def __init__(
-        self, connect: Connect, places: Places, timer: Timer, seal: Seal | None = None
+        self,
+        connect: Connect,
+        places: Places,
+        timer: Timer,
+        seal: Seal | None,
+        read_outboxes: ReadOutboxes,
     ) -> None:
+        self._read_outboxes = read_outboxes
         self._seal = seal
         self._connect = connect
         self._places = places
@@ -93,7 +101,8 @@ class Connections:
 
     def store_on(self, client: JobClient) -> JobStore:
         """Return the application's job store on a client."""
-        return JobStore(client, self._places, self._timer, seal=self._seal)
+        job_space = JobSpace(client, self._places, self._timer, read_outboxes=self._read_outboxes)
+        return JobStore(job_space, seal=self._seal)
 
     def wait[R](self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine on the application's own thread and wait for its result."""

@@ -2,21 +2,22 @@
 
 import asyncio
 from contextlib import suppress
-from typing import Any
+from typing import Any, cast
 
 from coord.aliases import Duration, to_seconds
 from coord.client.concurrency.tasks import unless
 from coord.errors import Unavailable
 from coord.workers.app.base import AppBase
-from coord.workers.functions.call import Call
 from coord.workers.functions.context import refuse_in_body
 from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.jobs.errors import NotRelayed, UnknownJob
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
+from coord.workers.jobs.states import State
 lazy from coord.workers.jobs.operations import ids
 lazy from coord.workers.jobs.operations.ids import ROW_WAIT_MS
 lazy from coord.workers.jobs.store import JobStore
+lazy from coord.workers.jobs.waiting_rows import OutboxRead, RowFilter
 
 
 async def resolve_id(app: AppBase, given: JobId | str, *, needs_job: bool) -> JobId:
@@ -59,12 +60,28 @@ async def resolve_id(app: AppBase, given: JobId | str, *, needs_job: bool) -> Jo
     return await ids.resolved(job_space, given)
 
 
+async def read_outboxes(app: AppBase, wanted: RowFilter) -> list[OutboxRead]:
+    """Find the selected jobs in each outbox of an application, or say why it cannot be read."""
+    if (kit := app._kit_outboxes) is not None:
+        return cast("list[OutboxRead]", await kit.read_waiting(wanted))
+    # A relay may know the database of an outbox that names none.
+    declared = [(outbox.table, outbox._database) for outbox in app._outboxes]
+    relays = [relay for relay, source in list(app._relays.items()) if source not in declared]
+    reads = await asyncio.gather(
+        *(asyncio.to_thread(reader._read_waiting, wanted) for reader in (*app._outboxes, *relays))
+    )
+    unread_tables = app._outbox_tables - {read.name.partition("@")[0] for read in reads}
+    failure = "pass `database` to its Outbox"
+    return [*reads, *(OutboxRead(table, failure=failure) for table in sorted(unread_tables))]
+
+
 class RowHandle[R](AsyncJobHandle[R]):
     """The handle of a job that may not exist yet. Its `id` is a row's until the job is found."""
 
-    def __init__(self, app: AppBase, call: Call[R], row_id: Any) -> None:
-        is_kept = call.options.result_ttl_ms != 0 or call.options.unique is not None
-        super().__init__(app.store, row_id, call.returns, is_kept=is_kept, codecs=app.codecs)
+    def __init__(
+        self, app: AppBase, row_id: Any, returns: Any = Any, *, is_kept: bool = True
+    ) -> None:
+        super().__init__(app.store, row_id, returns, is_kept=is_kept, codecs=app.codecs)
         self._app = app
 
     def adopt(self, job_id: JobId | None) -> None:
@@ -86,6 +103,16 @@ class RowHandle[R](AsyncJobHandle[R]):
         deadline_s = limit.when()
         now_s = asyncio.get_running_loop().time()
         return await super().wait(None if deadline_s is None else max(deadline_s - now_s, 0))
+
+    async def _cancel(self, reason: str, *, now: bool) -> State:
+        return await (await self._app.store()).cancel(self.id, reason, now=now)
+
+    async def _read_name(self) -> str:
+        if not _has_job(self):
+            for read in await self._app._read_outboxes(RowFilter(row_id=self.id)):
+                if self.id in read.jobs:
+                    return read.jobs[self.id].job.name
+        return await super()._read_name()
 
     async def _get_store(self) -> JobStore:
         if not _has_job(self):

@@ -37,7 +37,7 @@ from coord.workers.jobs.job import JobId
 lazy from coord.client.concurrency.event_loop import refuse_to_stop_loop
 lazy from coord.workers.app import operations
 lazy from coord.workers.app.django_setup import BuildOperation, find_transaction_support
-lazy from coord.workers.app.job_lookup import RowHandle, resolve_id
+lazy from coord.workers.app.job_lookup import RowHandle, read_outboxes, resolve_id
 lazy from coord.workers.flows.foreseen_waits import signal_names
 lazy from coord.workers.flows.plaintext import find_if_allowed
 lazy from coord.workers.functions.call import (
@@ -61,6 +61,7 @@ lazy from coord.workers.jobs.calls.spool import PAGE_ITEMS, make_job_spool
 lazy from coord.workers.jobs.operations.ids import resolved
 lazy from coord.workers.jobs.operations.older_keys import with_held_legacy_keys
 lazy from coord.workers.jobs.store import JobStore
+lazy from coord.workers.jobs.waiting_rows import OutboxRead, RowFilter
 lazy from coord.workers.worker_registry import WorkerEntry, read_live_workers
 
 
@@ -427,15 +428,18 @@ class Producer(AppBase):
         `app.progress` for a status page.
 
         You can also pass the ID of an outbox row or of a Django task. If the relay has not enqueued
-        that row yet, this call waits for up to 3 s.
+        that row yet, this call waits for up to 3 s. After that, the handle can still cancel the
+        job and wait for it, and its other methods raise NotRelayed.
 
         The handle's `result` is plain data, such as a dict for a dataclass or a Pydantic model.
 
         Raises:
-            NotRelayed: the job is still waiting in its outbox. This is a kind of UnknownJob.
             UnknownJob: the ID is malformed, or belongs to an outbox row that cannot be found.
         """
-        resolved_id = await resolve_id(self, job_id, needs_job=True)
+        try:
+            resolved_id = await resolve_id(self, job_id, needs_job=True)
+        except NotRelayed:
+            return self._add_signal_check(RowHandle[Any](self, job_id))
         store = self.store if body_here.get() else await self.store()
         return self._add_signal_check(AsyncJobHandle[Any](store, resolved_id, codecs=self.codecs))
 
@@ -447,12 +451,12 @@ class Producer(AppBase):
         `app.progress` for a status page.
 
         You can also pass the ID of an outbox row or of a Django task. If the relay has not enqueued
-        that row yet, this call waits for up to 3 s.
+        that row yet, this call waits for up to 3 s. After that, the handle can still cancel the
+        job and wait for it, and its other methods raise NotRelayed.
 
         The handle's `result` is plain data, such as a dict for a dataclass or a Pydantic model.
 
         Raises:
-            NotRelayed: the job is still waiting in its outbox. This is a kind of UnknownJob.
             UnknownJob: the ID is malformed, or belongs to an outbox row that cannot be found.
         """
         return self._make_blocking_handle(self.wait(self.handle_async(job_id)))
@@ -595,7 +599,13 @@ class Producer(AppBase):
 
     def _make_row_handle[R](self, call: Call[R], row_id: str) -> AsyncJobHandle[R]:
         """Return the handle of a job that waits for a commit or a relay."""
-        return self._add_signal_check(RowHandle(self, call, row_id))
+        is_kept = call.options.result_ttl_ms != 0 or call.options.unique is not None
+        return self._add_signal_check(RowHandle[R](self, row_id, call.returns, is_kept=is_kept))
+
+    async def _read_outboxes(self, wanted: RowFilter) -> list[OutboxRead]:
+        if django := find_transaction_support():
+            django.share_outboxes(self)
+        return await read_outboxes(self, wanted)
 
     async def _store_with_jobs(self, handles: Iterable[Any]) -> JobStore:
         """Return the job store, after giving each handle from a transaction the ID of its job."""

@@ -214,9 +214,16 @@ class AsyncJobHandle[R]:
                 await body._once(f"cancel.{self.id.item}", partial(self.cancel, reason, now=now)),
             )
         if reason and self.codecs is not None and self.codecs.covers_output:
-            encode = partial(self.codecs.encode, (await self.status()).name, OUTPUT, reason)
+            encode = partial(self.codecs.encode, await self._read_name(), OUTPUT, reason)
             reason = str(await run_without_blocking(self.codecs, encode))
+        return await self._cancel(reason, now=now)
+
+    async def _cancel(self, reason: str, *, now: bool) -> State:
         return await (await self._get_store()).cancel(self.id, reason, now=now)
+
+    async def _read_name(self) -> str:
+        """Return the name of the job's function."""
+        return (await self.status()).name
 
     async def signal(
         self, name: str, value: object = None, *, by: str = "", idempotency_key: str | None = None

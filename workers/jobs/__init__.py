@@ -18,6 +18,7 @@ quota, queue_names    how much a queue may hold; the names of the queues
 activity              the log of the changes that people make
 activity_words        the actions in that log, in plain words
 role_fallback         omits the optional parts of a transaction that a role may not write
+waiting_rows          how the store asks an application for the jobs in its outboxes
 interfaces            the methods of a client that the job framework uses
 errors, concurrently  the exceptions; processing many jobs at a time
 """

@@ -10,6 +10,7 @@ from coord.workers.jobs.admission.quota_guard import QuotaGuard
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
+lazy from coord.workers.jobs.waiting_rows import ReadOutboxes
 
 TRIES_MAX = 100  # attempts that fail because of concurrent changes
 
@@ -26,6 +27,8 @@ class JobSpace:
     places: Places
     timer: Timer
     leases: ExpiryLeases = field()
+    read_outboxes: "ReadOutboxes | None" = field(default=None, kw_only=True)  # noqa: UP037  # lazy
+    """Set by an application, so that cancellations reach the jobs in its outboxes."""
     activity: ActivityLog = field(init=False)
     levels: FormatLevel = field(init=False)
     quotas: QuotaGuard = field(init=False)

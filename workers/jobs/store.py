@@ -7,6 +7,7 @@ key: with `WhenTaken.KEEP`, the second call returns the id of the first job.
 """
 
 import builtins
+import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, suppress
 from functools import cache, partial
@@ -41,11 +42,11 @@ from coord.workers.jobs.queries import descendants, listing, lookup, queues, wai
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.queries.status import JobStatus
-from coord.workers.jobs.queries.tagged import every_tagged
+from coord.workers.jobs.queries.tagged import check_tag, every_tagged
 from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
 from coord.workers.jobs.queries.waits import IndexedOutcome, SharedWaits, collect
 from coord.workers.jobs.states import State, parse_state
-lazy from coord.workers.jobs.operations import last_attempts
+lazy from coord.workers.jobs.operations import last_attempts, row_cancellation
 lazy from coord.workers.recovery import retry
 
 LIST_JOBS = 100
@@ -245,7 +246,7 @@ class JobStore:
         continued or retried since, and never the jobs that handle the cancellation.
 
         Args:
-            job_id: the job.
+            job_id: the job, or its outbox row. A row that still waits is never enqueued.
             reason: stored as the `cause` of its outcome.
             now: end a durable function like any other job, without its undos.
             by: who cancels a durable function; by default, the user of the cluster or the process.
@@ -257,9 +258,13 @@ class JobStore:
         Raises:
             UnknownJob: the job does not exist, or its result has expired.
         """
-        return await cancellation.cancel(
-            self.job_space, await resolved(self.job_space, job_id), reason, now, by
-        )
+        if not is_row_id(job_id):
+            stored_id = parse_job_id(job_id)
+        elif relayed_id := await row_cancellation.cancel_row(self.job_space, job_id, reason):
+            stored_id = relayed_id
+        else:
+            return State.CANCELLED
+        return await cancellation.cancel(self.job_space, stored_id, reason, now, by)
 
     @recorded("job", "continue", is_rare=True)
     async def continue_descendants(
@@ -319,6 +324,9 @@ class JobStore:
         After an error, some jobs may be cancelled already, and you can repeat the call. It skips
         the jobs with which a tagged function handles its cancellation, unless you pass `now`.
 
+        An application's store also cancels the jobs that wait in its outboxes. It logs a warning
+        for each outbox that it cannot read.
+
         Returns:
             For each job that had anything to stop, what `cancel` returns.
 
@@ -326,7 +334,11 @@ class JobStore:
             Misuse: the tag is empty.
         """
         job_space = self.job_space
-        states: dict[JobId, State] = {}
+        check_tag(tag)
+        rows = await row_cancellation.cancel_tagged_rows(job_space, tag, reason)
+        if rows.warning:
+            logging.getLogger("coord.workers").warning("cancelling %r: %s", tag, rows.warning)
+        states = dict.fromkeys(rows.ids, State.CANCELLED)
 
         async def cancel_if_known(job_id: JobId) -> None:
             with suppress(UnknownJob):

@@ -36,7 +36,7 @@ from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.operations.ids import wait_for_row_job
+from coord.workers.jobs.operations.ids import read_row_jobs, wait_for_row_job
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.applying import check_operation
 from coord.workers.outbox.connection import TIMEOUT_S, TimedConnection
@@ -55,7 +55,7 @@ from coord.workers.outbox.databases import (
     resolve_connection_async,
 )
 from coord.workers.outbox.plain_databases import describe_database
-from coord.workers.outbox.receipts import enqueue_rows, receipts_of
+from coord.workers.outbox.receipts import enqueue_rows
 from coord.workers.outbox.restrictions import check_and_encode_row, operation_refusal
 from coord.workers.outbox.rows import (
     READ_COMMITTED,
@@ -69,6 +69,8 @@ from coord.workers.outbox.rows import (
 )
 from coord.workers.outbox.transactions import Transaction, transaction_of
 lazy from coord.workers.app import operations
+lazy from coord.workers.jobs.waiting_rows import OutboxRead, RowFilter
+lazy from coord.workers.outbox.reading import read_waiting_jobs
 lazy from coord.workers.pipelines.spec import Pipeline
 lazy from coord.workers.schedules.schedule import When
 lazy from coord.workers.schedules.setting_types import ScheduleSettings
@@ -183,7 +185,7 @@ class Pending[R]:
         store = await self._app.store()
         timer = store.job_space.timer
         if self._app._is_borrowed:  # in the test kit, no time passes by itself
-            job_id = (await receipts_of(store, [self.id])).get(self.id)
+            job_id = (await read_row_jobs(store.job_space, [self.id])).get(self.id)
         else:
             deadline = timer.until(timer.now_unix_ms() + RELAY_WAIT_MS)
             job_id = await unless(deadline, wait_for_row_job(store.job_space, self.id), None)
@@ -228,7 +230,7 @@ async def enqueue_ahead(store: JobStore, rows: Mapping[str, Row | None]) -> dict
     """
     outcomes: dict[str, JobId | str] = {}
     if missing_ids := [row_id for row_id, row in rows.items() if row is None]:
-        outcomes |= await receipts_of(store, missing_ids)
+        outcomes |= await read_row_jobs(store.job_space, missing_ids)
     if committed_rows := [row for row in rows.values() if row is not None]:
         outcomes |= await enqueue_rows(store, committed_rows, is_ahead=True)
     return outcomes
@@ -271,6 +273,7 @@ class Outbox:
         """
         self.app = app
         self.table = Table(table)
+        app._outbox_tables.add(self.table.name)
         self.configure(database=database)
 
     def configure(self, *, database: Any) -> None:
@@ -584,7 +587,7 @@ class Outbox:
 
     async def find_async(self, row: str) -> JobId | None:
         """Look up a job by its row ID (see `Pending`); None if it has not been enqueued yet."""
-        return (await receipts_of(await self.app.store(), [row])).get(row)
+        return (await read_row_jobs((await self.app.store()).job_space, [row])).get(row)
 
     def find(self, row: str) -> JobId | None:
         """Look up a job by its row ID (see `Pending`); None if it has not been enqueued yet."""
@@ -597,9 +600,25 @@ class Outbox:
             with closing(connection):
                 connection.begin()
                 space = short_hash(self.app.places.space)
-                rows = connection.execute(self.table.contains, [row_id, space])
+                rows = connection.execute(self.table.read_one, [row_id, space])
                 connection.commit()
         return bool(rows)
+
+    def _read_waiting(self, wanted: RowFilter, database: Any = None) -> OutboxRead:
+        """Find the selected jobs in the table; by default, in the outbox's own database."""
+        database = self._database if database is None else database
+        name = report_name(self.table, database)
+        try:
+            connection = TimedConnection(connector(database), TIMEOUT_S, Future())
+            return OutboxRead(name, read_waiting_jobs(self.app, self.table, connection, wanted))
+        except Exception as error:  # noqa: BLE001 - each driver has errors of its own
+            if not self._is_declared and self._is_missing_table(error):
+                return OutboxRead(name)
+            return OutboxRead(name, failure=f"{type(error).__name__}: {_first_line(error)}")
+
+    def _is_missing_table(self, error: Exception) -> bool:
+        message = _first_line(error)
+        return bool(_NO_TABLE.search(message)) and self.table.name.lower() in message.lower()
 
     def _finish_add[R](
         self, pending: Pending[R], original_connection: Any, connection: Any, database: Any
@@ -651,8 +670,7 @@ class Outbox:
         try:
             yield
         except Exception as error:  # each driver has errors of its own
-            message = str(error).partition("\n")[0]
-            if not (_NO_TABLE.search(message) and self.table.name.lower() in message.lower()):
+            if not self._is_missing_table(error):
                 raise
             remedy = "call outbox.create_table(connection), or run `coord outbox create`"
             if library_of(connection) == "django":
@@ -729,6 +747,11 @@ class Outbox:
             return operations.SaveSchedule(name=check_name("schedule", name), by=by, why=why)
         built = self.app._build_schedule(name, when, call_or_pipeline_of(call), zone, settings)
         return operations.save_schedule(self.app, *built, by, why or settings.get("note", ""))
+
+
+def _first_line(error: Exception) -> str:
+    """Return the message of a driver's error. SQLAlchemy adds lines with the whole statement."""
+    return str(error).partition("\n")[0]
 
 
 def report_name(table: Table, database: Any) -> str:

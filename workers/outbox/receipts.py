@@ -36,21 +36,18 @@ from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import BeingCancelled, DuplicateJob, QuotaExceeded
 from coord.workers.jobs.fields.fillings import clashes, digest_in
 from coord.workers.jobs.fields.headers import ROW_ID
-from coord.workers.jobs.job import DAY_MS, JobId
-from coord.workers.jobs.operations.ids import row_receipt
-from coord.workers.jobs.operations.receipts import Receipt, created_id, read_receipt_jobs
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.operations.ids import (
+    ROW_KEPT_MS_MAX,
+    read_row_jobs,
+    row_receipt,
+    write_missing_receipts,
+)
+from coord.workers.jobs.operations.receipts import Receipt, created_id
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.rows import AnyRow, Applied, Row
 
-ROW_KEPT_MS_MAX = 90 * DAY_MS  # the longest time between enqueuing a row and deleting it
 _MARKERS_PER_PAGE = 64
-
-
-async def receipts_of(store: JobStore, rows: Sequence[str]) -> dict[str, JobId]:
-    """Return the job ID of each given row that has been enqueued, by row ID."""
-    reads = {row_id: _make_receipt(store, row_id).get for row_id in rows}
-    job_ids = await read_receipt_jobs(store.client, list(reads.values()))
-    return {row_id: job_id for row_id, job_id in zip(reads, job_ids, strict=True) if job_id}
 
 
 async def enqueue_rows(
@@ -99,7 +96,7 @@ async def _enqueue_missing(
     outcomes: dict[str, JobId | str] = {}
     # A row that its writer has just committed rarely has a receipt. If it has, its guard fails.
     if not (is_ahead and len(rows) == 1 and not rows[0].keys):
-        outcomes |= await receipts_of(store, [row.id for row in rows])
+        outcomes |= await read_row_jobs(store.job_space, [row.id for row in rows])
     found_ids.update(outcomes)
     missing = [row for row in rows if row.id not in outcomes]
     if not missing:
@@ -156,7 +153,7 @@ async def _enqueue_batch(
     jobs |= {row_id: jobs[last_id] for row_id, last_id in replacement_ids.items()}
     # Superseded and deduplicated rows may not have a receipt yet.
     unique_jobs = {row.id: jobs[row.id] for row in rows if row.new.job.unique}
-    return jobs | await write_missing_receipts(store, unique_jobs, lease)
+    return jobs | await write_missing_receipts(store.job_space, unique_jobs, lease)
 
 
 def _find_coalesced_rows(rows: Sequence[Row]) -> dict[str, list[Row]]:
@@ -187,30 +184,16 @@ async def _resolve_failed_row(
 ) -> Mapping[str, JobId | str]:
     """Return the existing job of a row that failed to enqueue, or else the error text."""
     if isinstance(error, DuplicateJob) and not isinstance(error, BeingCancelled):
-        return await write_missing_receipts(store, {row.id: error.job_id}, lease)
+        return await write_missing_receipts(store.job_space, {row.id: error.job_id}, lease)
     # Another relay may have enqueued the row, or a later row may have superseded it.
-    existing_jobs = await receipts_of(store, [row.id])
+    existing_jobs = await read_row_jobs(store.job_space, [row.id])
     if not existing_jobs:
         existing_jobs, _ = await _find_superseding_jobs(store, [row])
     if existing_jobs:
-        return await write_missing_receipts(store, existing_jobs, lease)
+        return await write_missing_receipts(store.job_space, existing_jobs, lease)
     if isinstance(error, Contended):
         raise error
     return {row.id: str(error)}
-
-
-async def write_missing_receipts(
-    store: JobStore, jobs: Mapping[str, JobId], lease: int
-) -> dict[str, JobId]:
-    """Point rows that lack a receipt to existing jobs; return each row's recorded job."""
-    receipts = ((_make_receipt(store, row_id), job_id) for row_id, job_id in jobs.items())
-    # The condition keeps a receipt that another relay has written in the meantime.
-    writes = [
-        ops.txn([receipt.missing], [receipt.put(job_id, lease)]) for receipt, job_id in receipts
-    ]
-    if writes:
-        await store.client.txn(success=writes)
-    return await receipts_of(store, list(jobs))
 
 
 async def _find_superseding_jobs(

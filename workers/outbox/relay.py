@@ -61,6 +61,7 @@ from coord.workers.outbox.rows import (
     short_hash,
     split_keys,
 )
+lazy from coord.workers.jobs.waiting_rows import OutboxRead, RowFilter
 
 BATCH_BYTES = 8 * MIB
 ASIDE_S = 60.0  # until a rejected row is retried; a new release may know its job
@@ -267,6 +268,9 @@ class Relay:
         if thread is not None:
             thread.join()
         self._app._relays.pop(self, None)
+
+    def _read_waiting(self, wanted: RowFilter) -> OutboxRead:
+        return self._outbox._read_waiting(wanted, self._database)
 
     def _note_start(self) -> None:
         """Register this relay with the application, and with the test kit if one is active."""
@@ -567,7 +571,7 @@ class Relay:
                 execute, statement=self._table.read_after(BATCH_ROWS), values=[last_id, self._space]
             )
         ):
-            for last_id, text in page:
+            for last_id, _, text in page:
                 if (row := decode_any_row(last_id, 0, text)) is not None:
                     checked = self._decode_and_check(last_id, 0, text)
                     yield row, checked if isinstance(checked, str) else ""

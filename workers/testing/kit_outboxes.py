@@ -11,7 +11,7 @@ after its `atomic` block has ended or its session has committed.
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Hashable
+from collections.abc import Callable, Coroutine, Hashable, Iterator
 from functools import partial
 from typing import Any
 
@@ -21,9 +21,11 @@ lazy from sqlalchemy import event
 from coord.errors import Misuse
 from coord.workers.app.app import App
 from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.waiting_rows import OutboxRead, RowFilter
 from coord.workers.outbox.connection import TimedConnection
 from coord.workers.outbox.databases import dialect_of, find_joined_session, is_async, library_of
 from coord.workers.outbox.outbox import Outbox
+from coord.workers.outbox.reading import read_waiting_jobs
 from coord.workers.outbox.receipts import shorten_receipts
 from coord.workers.outbox.relay import Relay
 from coord.workers.outbox.rows import BATCH_ROWS, Table
@@ -139,18 +141,26 @@ class KitOutboxes:
             Misuse: only an async connection of the test could read them.
             Exception: whatever the database raises.
         """
-        databases = {
-            outbox.table: outbox._database for outbox in self._app._outboxes
-        } | self._started
         async with self._relay_lock:
             self.has_news = False
             relayed_count = 0
-            for written in list(self._written.values()):
-                if written.outbox.table in databases and written.ready():
-                    relay = _KitRelay(written, databases[written.outbox.table])
-                    await relay.run_on(self._store)
-                    relayed_count += relay.relayed
+            for relay in self._iter_relays():
+                await relay.run_on(self._store)
+                relayed_count += relay.relayed
             return relayed_count > 0
+
+    async def read_waiting(self, wanted: RowFilter) -> list[OutboxRead]:
+        """Find the selected jobs among the committed rows that the test has added."""
+        return [relay._read_waiting(wanted) for relay in self._iter_relays()]
+
+    def _iter_relays(self) -> Iterator[_KitRelay]:
+        """Yield a relay for each table that has committed rows of the test."""
+        databases = {
+            outbox.table: outbox._database for outbox in self._app._outboxes
+        } | self._started
+        for written in list(self._written.values()):
+            if written.outbox.table in databases and written.ready():
+                yield _KitRelay(written, databases[written.outbox.table])
 
     async def clear(self) -> None:
         """Relay the remaining rows, so that they do not reach the next test or a real worker."""
@@ -186,6 +196,11 @@ class _KitRelay(Relay):
                 await shorten_receipts(store, jobs, self._receipts_ms)
         finally:
             connection.close()
+
+    def _read_waiting(self, wanted: RowFilter) -> OutboxRead:
+        jobs = read_waiting_jobs(self._app, self._table, self._new_connection(), wanted)
+        ready_ids = self._written.ready()
+        return OutboxRead(self._name, {row: new for row, new in jobs.items() if row in ready_ids})
 
     def _lock_oldest_rows(
         self, connection: TimedConnection, dialect: str, now_us: int

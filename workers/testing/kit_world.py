@@ -20,6 +20,7 @@ from coord.workers.codecs.sealing import seal
 from coord.workers.events.subscription import subscribe_ops
 from coord.workers.flows.recorder import JobWait
 from coord.workers.functions.context import current_job
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -99,9 +100,8 @@ class KitWorld:
             self.cluster.write(ops.txn((), subscribe_ops(app.places, subscription)))
         self.timer = HandTimer(parse_time(start))
         self.client = _CountingClient(self.cluster, self._on_read, self._on_write)
-        self.store = KitStore(
-            self.client, app.places, self.timer, seal=self._seal if app.codecs else None
-        )
+        job_space = JobSpace(self.client, app.places, self.timer, read_outboxes=app._read_outboxes)
+        self.store = KitStore(job_space, seal=self._seal if app.codecs else None)
         self.store.world = self
         never_eager = JobStore(self.client, app.places, self.timer)
         self.outboxes = KitOutboxes(app, never_eager, self.run_if_eager)

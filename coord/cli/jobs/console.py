@@ -15,6 +15,7 @@ from coord.cli.access import access, endpoints_option, tls_access_options
 from coord.cli.arguments import SECONDS
 from coord.cli.embedded_warning import warn_own_store
 from coord.cli.jobs.parts.application import app_flag, load_for, places_for, space_option
+from coord.cli.jobs.parts.job_store import open_job_store
 from coord.cli.nodes.console_process import check_installed
 from coord.cli.option_help import CommonFirstCommand
 from coord.cli.recipes.connection import until_signalled
@@ -23,7 +24,6 @@ from coord.client.config.credentials import Access
 from coord.process.parent_death import die_with_parent
 from coord.process.supervisor import Supervisor
 from coord.workers.app.eager_imports import import_all_features
-from coord.workers.codecs.sealing import make_sealer
 from coord.workers.jobs.store import JobStore
 lazy from coord.workers.console import server  # its libraries are an extra
 lazy from coord.workers.console.sessions import Sessions
@@ -156,9 +156,7 @@ def console(
         async with aio.connect(
             endpoints, timeout=timeout_ms / 1000, use_reserve=True, **as_user
         ) as client:
-            yield JobStore(
-                client, places, seal=make_sealer(application.codecs if application else None)
-            )
+            yield open_job_store(client, places, application)
 
     async def served() -> None:
         context = server.tls_context(tls)

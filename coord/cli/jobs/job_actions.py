@@ -13,7 +13,7 @@ from coord.cli.jobs.parts.confirmation import (
     confirm_for_jobs,
     confirm_restarts,
 )
-from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
+from coord.cli.jobs.parts.job_store import JOB_ID, JOB_OR_ROW_ID, with_job_store
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_result, write_out
 from coord.errors import Refused
@@ -21,7 +21,9 @@ from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.families.stops import select_kind
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
+from coord.workers.jobs.operations.ids import is_row_id, resolved
 from coord.workers.jobs.operations.purge import end_each
+from coord.workers.jobs.operations.row_cancellation import cancel_tagged_rows
 from coord.workers.jobs.operations.tag_cancellation import iter_tagged_pages
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.states import State
@@ -30,7 +32,7 @@ from coord.workers.pipelines.job_repair import plan_job_retry
 
 
 @click.command(name="cancel")
-@click.argument("job_ids", type=JOB_ID, nargs=-1, metavar="[ID]...")
+@click.argument("job_ids", type=JOB_OR_ROW_ID, nargs=-1, metavar="[ID]...")
 @click.option(
     "--all-of", "queue", metavar="QUEUE", help="Cancel all unfinished jobs of this queue."
 )
@@ -43,7 +45,7 @@ from coord.workers.pipelines.job_repair import plan_job_retry
 async def cancel(
     store: JobStore,
     form: Format,
-    job_ids: Sequence[JobId],
+    job_ids: Sequence[str],
     queue: str | None,
     tag: str | None,
     reason: str,
@@ -75,7 +77,10 @@ async def cancel(
             if tag is None:
                 raise
 
-    pages = [list(job_ids)]
+    pages = [[job_id for job_id in job_ids if isinstance(job_id, JobId)]]
+    for row_id in filter(is_row_id, job_ids):
+        state = await store.cancel(row_id, reason, now=now)
+        _print_state(await resolved(store.job_space, row_id), state, form)
     if tag is not None:
         pages = [page async for page in iter_tagged_pages(store.job_space, tag, skips_undos=now)]
     elif queue:
@@ -84,12 +89,24 @@ async def cancel(
     if not job_ids:
         wanted = [*page for page in pages]
         await confirm_for_jobs(store.job_space, wanted, yes, "cancel", skips_undos=now)
+    if tag is not None:
+        await _cancel_rows(store, tag, reason, form)
+        # A relay may have enqueued more jobs since the question.
+        pages = [page async for page in iter_tagged_pages(store.job_space, tag, skips_undos=now)]
     for page in pages:
         remaining_ids = dict.fromkeys(page)
         async for job_id, state in store._cancel_together(page, reason, now=now):
             del remaining_ids[job_id]
             _print_state(job_id, state, form)
         await end_each(store.job_space, [*remaining_ids], cancel_one)
+
+
+async def _cancel_rows(store: JobStore, tag: str, reason: str, form: Format) -> None:
+    rows = await cancel_tagged_rows(store.job_space, tag, reason)
+    for job_id in rows.ids:
+        _print_state(job_id, State.CANCELLED, form)
+    if rows.warning:
+        click.echo(f"coord: {rows.warning}", err=True)
 
 
 @click.command(name="continue")

@@ -219,13 +219,13 @@ def test_a_relay_that_has_missed_a_receipt_is_stopped_by_the_cluster(kit, db, ur
     outbox.add(db, ship.call(2))
     db.commit()
     pending.enqueue()
-    real, looks = receipts.receipts_of, []
+    real, looks = receipts.read_row_jobs, []
 
     async def too_early(store, rows):
         looks.append(rows)
         return {} if len(looks) == 1 else await real(store, rows)
 
-    monkeypatch.setattr(receipts, "receipts_of", too_early)
+    monkeypatch.setattr(receipts, "read_row_jobs", too_early)
     assert (Relay(outbox, url).run_once(), orders(kit)) == (2, [1, 2])
 
 

@@ -17,6 +17,7 @@ wakeup, signals            resume a waiting job
 last_attempts              ends the retries of a failing job
 moves                      gives a job another queue or priority
 cancellation, purge        end one job; remove many
+row_cancellation           cancels jobs that still wait in an outbox
 joint_cancellation         cancels a list of jobs, with one stop for each family
 tag_cancellation           selects the jobs for a cancellation by tag, parents first
 """

@@ -4,10 +4,13 @@ Django's tasks have the ids of their rows. A receipt leads from there to the job
 The row of any other operation has a receipt too, which names the pipeline that it has started.
 """
 
+from collections.abc import Mapping, Sequence
+
+from coord.client import ops
 from coord.errors import Misuse
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.workers.jobs.errors import MalformedId, UnknownJob
-from coord.workers.jobs.job import ROW_ID_FORM, JobId
+from coord.workers.jobs.job import DAY_MS, ROW_ID_FORM, JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.operations.receipts import (
@@ -20,6 +23,7 @@ from coord.workers.jobs.operations.receipts import (
 from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
 
 ROW_WAIT_MS = 3_000  # a relay polls each second
+ROW_KEPT_MS_MAX = 90 * DAY_MS  # the longest time between enqueuing a row and deleting it
 
 
 def is_row_id(text: str) -> bool:
@@ -30,6 +34,27 @@ def is_row_id(text: str) -> bool:
 def row_receipt(places: Places, row: str) -> Receipt:
     """Return the receipt that is written when a row is enqueued."""
     return Receipt(places.outbox + row.encode() + b"/")
+
+
+async def read_row_jobs(job_space: JobSpace, row_ids: Sequence[str]) -> dict[str, JobId]:
+    """Return the job ID of each given row that has been enqueued, by row ID."""
+    reads = {row_id: row_receipt(job_space.places, row_id).get for row_id in row_ids}
+    job_ids = await read_receipt_jobs(job_space.client, list(reads.values()))
+    return {row_id: job_id for row_id, job_id in zip(reads, job_ids, strict=True) if job_id}
+
+
+async def write_missing_receipts(
+    job_space: JobSpace, jobs: Mapping[str, JobId], lease: int
+) -> dict[str, JobId]:
+    """Point rows that lack a receipt to existing jobs; return each row's recorded job."""
+    receipts = ((row_receipt(job_space.places, row_id), job_id) for row_id, job_id in jobs.items())
+    # The condition keeps a receipt that another relay has written in the meantime.
+    writes = [
+        ops.txn([receipt.missing], [receipt.put(job_id, lease)]) for receipt, job_id in receipts
+    ]
+    if writes:
+        await job_space.client.txn(success=writes)
+    return await read_row_jobs(job_space, list(jobs))
 
 
 def operation_receipts(job_space: JobSpace, row: str, kept_ms: int = KEPT_MS) -> Receipts:
@@ -73,9 +98,7 @@ async def resolved(job_space: JobSpace, given: JobId | str) -> JobId:
     if isinstance(given, JobId) or not is_row_id(given):
         return parse_job_id(given)
     refuse_uncommitted(given)
-    (job_id,) = await read_receipt_jobs(
-        job_space.client, [row_receipt(job_space.places, given).get]
-    )
+    job_id = (await read_row_jobs(job_space, [given])).get(given)
     if job_id is None:
         why = (
             "its outbox row has not been relayed yet, was rolled back, or was enqueued too long ago"
