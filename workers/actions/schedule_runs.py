@@ -42,7 +42,11 @@ from coord.workers.schedules.message import text_of
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import Backfill, Schedule
 from coord.workers.schedules.scheduler.runs import RunRecord
-from coord.workers.schedules.scheduler.spawned_jobs import find_correction, find_resumable_run
+from coord.workers.schedules.scheduler.spawned_jobs import (
+    count_reached,
+    find_correction,
+    find_resumable_run,
+)
 from coord.workers.schedules.scheduler.unfinished_runs import runs_up_to
 from coord.workers.schedules.sheets.schedule_labels import is_derived_name, schedule_label
 from coord.workers.schedules.store import ScheduleStore
@@ -259,20 +263,20 @@ async def plan_continue(store: ScheduleStore, name: str, run_id: str, kind: Resu
 async def plan_correction(store: ScheduleStore, name: str, run_id: str) -> Plan:
     """Plan `store.correct_run`. `prepared` is the ID of the stopped run."""
     listed = await store.find(name)
-    fired, counts = await find_resumable_run(store.job_space, name, run_id, "stopped")
+    fired, counts = await find_resumable_run(store.job_space, name, run_id, "stopped", "failed")
     question = f"Send the current text of {describe_schedule(listed.schedule)} to the rest?"
     try:
         await find_correction(store.job_space, name, fired)
     except Refused as error:
         return Plan(question=question, refusal=f"The rest cannot be selected: {error}.")
+    reached = await count_reached(store.job_space, name, fired)
     return Plan(
         question=question,
         rows=[Change("Recipients", None, f"at most {counts.stopped + counts.failed:,}")],
         effects=[
             f"A new run {describe_sending(listed.schedule)}, only to the recipients of the "
-            "stopped and failed jobs. The stopped run cannot be continued afterwards.",
-            f"Left out, because they have or may have the old text: "
-            f"{counts.done + counts.interrupted:,}.",
+            "stopped and failed jobs. The earlier run cannot be continued afterwards.",
+            f"Left out, because they have or may have an earlier text: {reached:,}.",
         ],
         targets=(listed.revision, str(fired.job_id)),
         prepared=str(fired.job_id),

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Collection, Sequence
 from functools import partial
-from itertools import islice, starmap
+from itertools import islice
 
 import msgspec
 from attrs import evolve
@@ -22,7 +22,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.run_info import INCOMPLETE, local_time
 from coord.workers.schedules.bulk_actions.action_plans import Planned
 from coord.workers.schedules.edits.edits import OLD_RUNS
-from coord.workers.schedules.edits.repeated_sends import describe_repeat, read_repeated_runs
+from coord.workers.schedules.edits.repeated_sends import describe_next_send, due_of_single_push
 from coord.workers.schedules.manual_runs.overdue import STEWARD_DELAY_MS
 from coord.workers.schedules.message import details_of, text_of
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
@@ -161,10 +161,8 @@ async def plan_changes(
                 for run in last
                 if run.state in INCOMPLETE
             ]
-        if first.what == "resume" and first.after:
-            warnings += starmap(
-                describe_repeat, await read_repeated_runs(store.job_space, first.after)
-            )
+        if first.what == "resume" and first.after and not due_of_single_push(first.after):
+            warnings += await describe_next_send(store.job_space, first.after)
     else:
         these = "this schedule" if len(targets) == 1 else f"these {len(targets):,} schedules"
         effects, notes = [_EFFECTS_ON_MANY.get(first.what, _EDIT_OF_MANY).format(these)], []

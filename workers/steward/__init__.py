@@ -13,6 +13,7 @@ last_attempts  the chore that ends the retries of running jobs on request
 fan_outs       the chore that enqueues large numbers of spawned jobs
 families       the chore that cleans up and repairs the indexes of families
 sending_runs   the chore that stores the state of runs that have spawned jobs
+corrected_runs  completes a run whose correction has succeeded; a part of `sending_runs`
 family_stops   the chore that cancels the jobs to which a stop applies
 receipts       the chore that keeps the ids of outbox rows valid
 log_retention  the chore that deletes stored logs

@@ -143,6 +143,10 @@ class _Release:
             await first_of(*(self._wait_for_events(prefix, reply.revision) for prefix in prefixes))
         elif len(self._window) >= WINDOW_BATCHES:
             await self._wait_for_oldest_batch()
+        elif is_run_key(self._family) and not self._unsent_keys.is_read:
+            # Without the turn, which the corrected run needs until it has ended.
+            batch = (await self._read_page(fan_out))[fan_out.batch]
+            await self._unsent_keys.wait_and_read(fan_outs.decode_batch(batch)[0].decode().job)
         else:
             async with self._turn:
                 has_room = await self._enqueue_batch(kv, fan_out, continued, reply.revision)

@@ -16,6 +16,7 @@ from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, unchanged_since
 from coord.workers.jobs.run_info import RunOutcome
 from coord.workers.steward.chore import Tenure, commit_txns
+from coord.workers.steward.corrected_runs import complete_corrected_run
 
 
 class SendingRunChore:
@@ -65,6 +66,8 @@ async def _follow_run(tenure: Tenure, run: str) -> int:
         revision = reply.revision
         if stored is not None and stored.state in JUDGED_STATES:
             verdict, revision = await judge_run(tenure.job_space, run, stored)
+        if isinstance(verdict, RunOutcome):  # first, so that the next steward repeats it
+            verdict = await complete_corrected_run(tenure, run, verdict)
         steps: list[TxnOp] = []
         guards = [ops.modified(key, "==", kv.mod_revision if kv else 0)]
         outcome = RunOutcome("sending") if isinstance(verdict, bytes) else verdict

@@ -39,7 +39,7 @@ from coord.workers.jobs.states import State
 JUDGED_STATES = ("sending", *INCOMPLETE)
 """The stored states of a run that the steward can replace."""
 _COUNTED: tuple[EntryKind, ...] = ("dead", "failed", "stopped", "background")
-_NO_MATCH = "nothing was sent, because no new job has the unique key of a stopped job"
+_NO_MATCH = "nothing was sent, because no new job has the unique key of a stopped or failed job"
 
 
 def build_run_outcome_ops(
@@ -77,11 +77,13 @@ async def judge_run(space: Space, run: str, stored: RunOutcome) -> tuple[RunOutc
         ops.get(keys.fan_outs(run), prefix=True),
         ops.get(keys.stop(run), prefix=True),
         ops.get(keys.added(run), prefix=True),
+        ops.get(keys.taken_over(run)),
         *(ops.get(keys.entries(run, kind), prefix=True, count_only=True) for kind in _COUNTED),
     ]
     reply = await space.client.txn(success=reads)
     revision = reply.revision
-    resumes, fan_outs, stops, added, *counts = cast("Sequence[RangeReply]", reply.replies)
+    replies = cast("Sequence[RangeReply]", reply.replies)
+    resumes, fan_outs, stops, added, taken_over, *counts = replies
     if resumes.kvs:
         return keys.resumes(run), revision
     stops_by_key = {kv.key: kv for kv in stops.kvs}
@@ -101,7 +103,7 @@ async def judge_run(space: Space, run: str, stored: RunOutcome) -> tuple[RunOutc
     dead, failed, stopped, background = (count.count for count in counts)
     total = sum(msgspec.json.decode(kv.value, type=Added).jobs for kv in added.kvs)
     now_unix_ms = space.timer.now_unix_ms()
-    if added.kvs and not total:  # see `operations.unsent_jobs`
+    if added.kvs and not (total or taken_over.kvs):  # see `operations.unsent_jobs`
         return RunOutcome("failed", now_unix_ms, _NO_MATCH), revision
     if (missing := dead + failed + stopped + in_pages - background) <= 0:
         ended_unix_ms = max(stored._job_ended_unix_ms, await _read_last_end(space, run))

@@ -18,7 +18,7 @@ import msgspec
 from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import TxnOp
+from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import Pages, read_each
 from coord.workers.jobs.concurrently import with_each
@@ -207,8 +207,17 @@ def select_kind(*, failed: bool, interrupted: bool) -> ResumeKind:
     return "failed" if failed else "interrupted" if interrupted else "stopped"
 
 
-async def resume(space: Space, family: str, progress: RunProgress, kind: ResumeKind) -> None:
-    """Ask the steward to enqueue some members again. Only resuming the stopped ones ends a stop."""
+async def resume(
+    space: Space,
+    family: str,
+    progress: RunProgress,
+    kind: ResumeKind,
+    guards: Sequence[Compare] = (),
+) -> bool:
+    """Ask the steward to enqueue some members again; return False if a guard fails.
+
+    Only resuming the stopped members ends a stop.
+    """
     keys = FamilyKeys(space.places)
     now_unix_ms = space.timer.now_unix_ms()
     pace = Pace(progress.waiting + count_resumable(progress, kind), now_unix_ms)
@@ -221,4 +230,4 @@ async def resume(space: Space, family: str, progress: RunProgress, kind: ResumeK
     if kind == "stopped":
         steps.append(ops.delete(keys.stop(family), prefix=True))
         steps.append(ops.put(keys.continued(family), b"%d" % now_unix_ms))
-    await space.client.txn(success=steps)
+    return (await space.client.txn(guards, steps)).succeeded

@@ -49,6 +49,7 @@ from coord.workers.schedules.edits.history import (
 from coord.workers.schedules.edits.kind import ScheduleKind
 from coord.workers.schedules.edits.occurrence_edits import OccurrenceEditor
 from coord.workers.schedules.edits.occurrence_status import read_series
+from coord.workers.schedules.edits.repeated_sends import describe_next_send, due_of_single_push
 from coord.workers.schedules.manual_runs.lookup import known_schedule
 from coord.workers.schedules.manual_runs.overdue import STEWARD_DELAY_MS
 from coord.workers.schedules.manual_runs.run_arguments import Day, span
@@ -75,6 +76,7 @@ class Planned:
         what: the kind of edit, for the history.
         warnings: effects that the editor probably did not intend.
         repeats: whether an occurrence that has run would run again; see `next_period`.
+        sends_to: who gets a partly sent push at its new time; "" for any other edit.
         left: why the schedule is left unchanged; "" if it is not.
         error: why the change cannot be made; None if it can.
         restores: for an undo, the number of the restored version; 0 if there was no schedule.
@@ -112,6 +114,7 @@ class Planned:
     row_key: str = ""
     resumes: bool = False
     skipped_unix_ms: int = 0
+    sends_to: Literal["", "rest", "everybody"] = ""
 
     @property
     def is_change(self) -> bool:
@@ -133,7 +136,7 @@ class Planned:
         if self.skipped_unix_ms:
             return (self.what, self.skipped_unix_ms)
         effects = {change.effect for change in self.occurrences} - {"unchanged"}
-        return (self.what, self.revision, self.withdraws, *sorted(effects))
+        return (self.what, self.revision, self.withdraws, *sorted(effects), self.sends_to)
 
     def stops_it(self, now_unix_ms: int) -> bool:
         """Tell whether the plan removes the schedule, or pauses an active schedule."""
@@ -309,6 +312,8 @@ class Planner:
             if old.runs_paused_times:
                 count += count_due_times(old.rule, state.settled_unix_ms, now)
             warnings += [f"pending runs that start now: {count}"] if count else []
+            if state.firings and due_of_single_push(old):
+                warnings += await describe_next_send(self.context.job_space, after)
         return evolve(plan, warnings=tuple(warnings))
 
     async def pause_of(self, names: Sequence[str], before_revision: int) -> set[str]:
@@ -508,11 +513,14 @@ class Planner:
     ) -> Planned:
         """Return the plan with `new` as it would be stored, and its effect on occurrences."""
         effect = await self.context.reschedule(plan.before, as_meant(new), next_period=next_period)
+        to = effect.next_send.to if effect.next_send else ""
+        sends_to = "" if to == "rest_if_stopped" else to
         return evolve(
             plan,
             after=effect.schedule,
             warnings=effect.warnings,
-            repeats=bool(effect.repeats_in),
+            repeats=bool(effect.repeats_in or sends_to),
+            sends_to=sends_to,
             occurrences=effect.changes,
             next_period=next_period,
         )

@@ -71,7 +71,7 @@ class ActionWork:
                 self.author, what=plan.what, restores=plan.restores,
                 until_unix_ms=plan.until_unix_ms, withdraws=plan.withdraws, imported=plan.imported,
                 next_period=plan.next_period, guards=plan.guards, source=plan.source,
-                row_key=plan.row_key,
+                row_key=plan.row_key, sends_again=plan.sends_to == "everybody",
             )  # fmt: skip
             with suppress(ScheduleChanged):
                 revision = await context.put(name, author, plan.after, plan.revision)

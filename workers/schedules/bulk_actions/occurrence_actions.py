@@ -6,7 +6,7 @@ An occurrence is rejected in these cases:
 
 - It has succeeded, or its run is no longer in the history, and the request lacks `again`.
 - Its run has started, or a backfill will run it. One that waits for the previous run can only be
-  skipped.
+  skipped. A single push that was stopped halfway can be moved, and then goes to the rest.
 - The schedule is paused, was edited since the preview, or has an earlier overdue occurrence.
 - The schedule allows one run at a time, and has another.
 - The schedule has another occurrence at the new time.
@@ -15,7 +15,7 @@ An occurrence is rejected in these cases:
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, Literal, get_args
@@ -37,6 +37,11 @@ from coord.workers.schedules.edits.occurrence_status import (
     read_series,
     read_status,
 )
+from coord.workers.schedules.edits.repeated_sends import (
+    describe_next_send,
+    due_of_single_push,
+    find_halted_push,
+)
 from coord.workers.schedules.manual_runs import single_run
 from coord.workers.schedules.manual_runs.lookup import known_schedule
 from coord.workers.schedules.manual_runs.overdue import is_overdue
@@ -47,7 +52,7 @@ from coord.workers.schedules.occurrences.identities import id_text, parse_id
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.gaps import without_stops
 from coord.workers.schedules.pauses.stops import is_paused
-from coord.workers.schedules.schedule import Occurrence, Overlap
+from coord.workers.schedules.schedule import Occurrence, Overlap, Schedule
 from coord.workers.schedules.scheduler.starting import ScheduleSnapshot, no_new_backfill, unchanged
 from coord.workers.timetable.days import date_of
 from coord.workers.timetable.times import count_due_times, is_due, parse_time
@@ -187,6 +192,7 @@ class OccurrenceWork:
             for plan in await self._actions.plan(names, self._plan_edit):
                 if plan.error:
                     self._reject_all(plan.name, plan.error)
+                self._warnings += [f"{plan.name}: {warning}" for warning in plan.warnings]
         elif names:
             result = await self._actions.act(
                 names, self._plan_edit, stop=False, key=None, request=()
@@ -219,6 +225,7 @@ class OccurrenceWork:
         # could be moved after it has started, and run twice.
         guards: list[Compare] = [*unchanged(self._context.places, snapshot)]
         guards.append(no_new_backfill(self._context.places, snapshot))
+        warnings: list[str] = []
         for identity in self._order_for_edit(series):
             with self._reject_on_error(name, identity):
                 occurrence = self._find_occurrence(series, identity)
@@ -228,7 +235,9 @@ class OccurrenceWork:
                     self._update_outcome(name, identity, after_unix_ms=editor.restore(occurrence))
                 else:
                     status = await read_status(self._job_space, series, occurrence.due_unix_ms)
-                    status.check_open()
+                    is_halted = status.state == "stopped" and due_of_single_push(series.schedule)
+                    if not is_halted:
+                        status.check_open()
                     if is_in_backfill(snapshot, occurrence.due_unix_ms):
                         raise Refused(
                             "a backfill will run this occurrence, so it cannot be moved; "
@@ -237,6 +246,7 @@ class OccurrenceWork:
                     zone = series.schedule.rule.zone
                     new_due = self._request.target(occurrence.due_unix_ms, zone, series.now_unix_ms)
                     editor.move(occurrence, new_due)
+                    warnings += await self._check_rest(series, editor.schedule)
                     guards += status.guards
                     self._update_outcome(name, identity, after_unix_ms=new_due)
         plan = Planned(
@@ -244,7 +254,13 @@ class OccurrenceWork:
         )
         if all(outcome.reason for outcome in self._outcomes[name].values()):
             return evolve(plan, left="the action applies to none of its occurrences")
-        return evolve(plan, guards=tuple(guards))
+        return evolve(plan, guards=tuple(guards), warnings=tuple(warnings))
+
+    async def _check_rest(self, series: Series, moved: Schedule) -> Sequence[str]:
+        """Return the warnings for moving a partly sent push, or raise Refused as the edit would."""
+        if not await find_halted_push(self._job_space, series, moved):
+            return ()
+        return (await self._context.reschedule(series.schedule, moved)).warnings
 
     def _order_for_edit(self, series: Series) -> list[int]:
         """Return the selected occurrences of a schedule in the order in which to change them."""
@@ -306,6 +322,8 @@ class OccurrenceWork:
         if status.state == "upcoming":
             due = await self._bring_forward(snapshot, series, occurrence)
         warnings: list[str] = []
+        if status.state == "upcoming" and self._request.dry_run and series.state._next_send:
+            warnings += await describe_next_send(self._job_space, series.schedule)
         if not self._request.dry_run:
             # The run must start from the version that `_read_schedule` has checked.
             revision = self._own_revisions.get(name, snapshot.revision)

@@ -31,6 +31,7 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import ScheduleChanged, UnknownSchedule
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.stored_fields import level_of
 from coord.workers.jobs.fields.unknown_fields import check_known
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.interfaces import JobClient, user_of
@@ -54,13 +55,22 @@ from coord.workers.schedules.edits.history import (
 )
 from coord.workers.schedules.edits.long_waits import find_long_wait_warnings
 from coord.workers.schedules.edits.occurrence_status import read_series
-from coord.workers.schedules.edits.repeated_sends import describe_repeat, find_repeated_runs
+from coord.workers.schedules.edits.repeated_sends import (
+    decide_next_send,
+    describe_repeat,
+    describe_rest,
+    due_of_single_push,
+    find_halted_push,
+    find_repeated_runs,
+    is_same_push,
+)
 from coord.workers.schedules.edits.send_once import sends_once_by_default
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.rescheduling import Rescheduled, changes_times, reschedule
 from coord.workers.schedules.pauses.gaps import gaps_of, with_gaps
 from coord.workers.schedules.schedule import (
     Edit,
+    NextSend,
     Occurrence,
     Once,
     Schedule,
@@ -89,6 +99,8 @@ _LEFT_RUN = (
     "end it with `coord schedule stop-runs`, or cancel it in the console"
 )
 
+_SEND_AGAIN = "choose to send it to everybody again with --send-again (next_period=False)"
+
 OLD_RUNS = "an unfinished run keeps its old arguments unless you stop its runs"
 
 log = logging.getLogger("coord.workers")
@@ -103,8 +115,9 @@ class EditAuthor:
     """The kind, author and reason of an edit, and its other fields as in `Edit`.
 
     If there is neither author nor user, the edit is signed with the process's user and machine.
-    `next_period` is as for `ScheduleStore.edit`. `guards` are the conditions under which the edit
-    was decided; if one fails, the edit raises ScheduleChanged.
+    `next_period` is as for `ScheduleStore.edit`, and `sends_again` tells whether the editor chose
+    to send a partly sent push to everybody. `guards` are the conditions under which the edit was
+    decided; if one fails, the edit raises ScheduleChanged.
     """
 
     what: str
@@ -118,6 +131,7 @@ class EditAuthor:
     is_declared: bool = False
     rolls_back: str = ""
     next_period: bool | None = False
+    sends_again: bool = False
     guards: tuple[Compare, ...] = ()
     source: str | None = None
     layout: SheetLayout | None = None
@@ -277,9 +291,25 @@ class EditContext:
         new: Schedule,
         *,
         next_period: bool | None = None,
-        state: ScheduleState | None = None,
     ) -> Rescheduled:
-        """Return a valid schedule as an edit would store it, and the effect on its occurrences."""
+        """Return a valid schedule as an edit would store it, and the effect on its occurrences.
+
+        Raises:
+            Refused: a partly sent push gets a new time, and cannot be sent only to the rest.
+        """
+        return await self._reschedule(old, new, None, next_period, sends_again=next_period is False)
+
+    async def _reschedule(
+        self,
+        old: Schedule | None,
+        new: Schedule,
+        state: ScheduleState | None,
+        next_period: bool | None,
+        *,
+        sends_again: bool,
+    ) -> Rescheduled:
+        # Only `next_period=True` revokes an earlier choice to send the push to everybody.
+        again = True if sends_again else False if next_period else None
         may_send_once = not isinstance(new.rule, Once) if next_period is None else next_period
         if old is None and (may_send_once or gaps_of(new.rule)):  # it may be re-created
             edits = await read_last_edits(self.client, self.places, new.name, 2)
@@ -293,7 +323,19 @@ class EditContext:
             return Rescheduled(new)
         job_space = self.job_space
         series = await read_series(job_space, old, state)
-        effect = reschedule(series, new, next_period=next_period)
+        # The rest of a halted push has not had its run, so it gets one even on the same day.
+        push = await find_halted_push(job_space, series, new)
+        effect = reschedule(series, new, next_period=False if push else next_period)
+        due = due_of_single_push(effect.schedule)
+        if due > series.now_unix_ms or not series.runs_of(due):
+            next_send = await decide_next_send(job_space, series, effect.schedule, again=again)
+            effect = evolve(effect, next_send=next_send)
+        if push and effect.next_send and effect.next_send.to == "rest":
+            await job_space.levels.check(ScheduleState(0, _next_send=effect.next_send))
+            rest = await describe_rest(job_space, new.name, push, _SEND_AGAIN)
+            if due > series.now_unix_ms:  # it replaces the warning that the push runs again
+                return evolve(effect, warnings=(rest,))
+            return evolve(effect, warnings=(*effect.warnings, rest))
         runs = await find_repeated_runs(job_space, series, effect.schedule, effect.records)
         return evolve(effect, warnings=(*effect.warnings, *starmap(describe_repeat, runs)))
 
@@ -399,12 +441,14 @@ class EditContext:
         # Work out the schedule and the state after the edit, and validate them.
         old_state = decode_state(state_kv.value, old.rule if old else None) if state_kv else None
         occurrences: tuple[Occurrence, ...] = ()
+        next_send = old_state._next_send if old_state else None
         if new is not None and old_state is not None:
             # Reschedule with the guarded state, because a run may have started since the preview.
-            effect = await self.reschedule(
-                old, new, next_period=author.next_period, state=old_state
+            effect = await self._reschedule(
+                old, new, old_state, author.next_period, sends_again=author.sends_again
             )
             new = effect.schedule
+            next_send = await self._select_next_send(old, effect, next_send)
             occurrences = effect.records
         if new is not None and new is not old:
             new = msgspec.structs.replace(
@@ -418,6 +462,7 @@ class EditContext:
         if new is not None and spec:
             check_known(spec.value, Schedule, f"schedule {name!r}")
         state = after_edit(old, old_state, new, now, occurrences)
+        state = msgspec.structs.replace(state, _next_send=next_send)
         miss_ops = list[TxnOp]()
         if old and old_state:
             state, miss_ops = await self._record_dropped_times(old, new, old_state, state)
@@ -478,6 +523,19 @@ class EditContext:
             ),
             tuple(steps),
         )
+
+    async def _select_next_send(
+        self, old: Schedule | None, effect: Rescheduled, pending: NextSend | None
+    ) -> NextSend | None:
+        """Return the record that the state has after an edit; `pending` is its present one."""
+        new = effect.schedule
+        if next_send := effect.next_send:
+            # Below its level, "rest" was refused, and the previous release sends to everybody.
+            level = level_of(ScheduleState(0, _next_send=next_send))
+            is_needed = next_send.to == "rest"
+            return next_send if is_needed or await self.job_space.levels.is_reached(level) else None
+        is_unchanged = pending and pending.due_unix_ms == due_of_single_push(new)
+        return pending if is_unchanged and is_same_push(old or new, new) else None
 
     async def _build_event_ops(self, event: LifecycleEvent) -> list[TxnOp]:
         """Return the operation that logs an event; none if the role does not allow it."""

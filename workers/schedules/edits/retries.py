@@ -6,12 +6,14 @@ pipeline stages. Repairing a pipeline only gives a warning, so that a user can p
 while repairing one of its runs.
 """
 
+from collections.abc import Sequence
+
 from attrs import evolve
 
 from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.job import enqueued_revision
+from coord.workers.jobs.job import Job, enqueued_revision
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.restarts import why_replaced, why_undone
 from coord.workers.jobs.queries.status import JobStatus
@@ -24,9 +26,11 @@ from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.identities import Identities
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.scheduler.rerun_decision import Facts, Rerun, RerunDecision, decide
+from coord.workers.schedules.scheduler.spawned_jobs import find_repetition
 from coord.workers.schedules.scheduler.starting import no_new_backfill, read_schedule
 from coord.workers.timetable.intervals import (
     NO_PIPELINE,
+    Fired,
     decode_fired,
     read_fired,
 )
@@ -88,7 +92,7 @@ async def find_retry_objection(
     due = replaced_due or run.due_unix_ms
     current_due = Identities(edits_with_occurrences(history, own_run)).of_run(due).due_unix_ms
     later_runs = await read_fired(job_space.client, job_space.places, name, run.number)
-    reruns = [other for other in later_runs if other.firing.occurrence_unix_ms == due]
+    reruns = await _select_reruns(job_space, job, own_run, later_runs, due)
     facts = Facts(
         "failed",
         elsewhere="" if current_due == due else "moved",
@@ -121,3 +125,16 @@ async def find_retry_objection(
             return f"a backfill of {name} will run its occurrence", []
         guards.append(no_new_backfill(places, snapshot))
     return "", guards
+
+
+async def _select_reruns(
+    job_space: JobSpace, job: Job, own_run: Fired | None, later_runs: Sequence[Fired], due: int
+) -> list[Fired]:
+    """Return the later runs that do the work of a job: for its time, or as a correction."""
+    run = run_of(job)
+    assert run is not None
+    reruns = [other for other in later_runs if other.firing.occurrence_unix_ms == due]
+    if reruns or own_run is None or not job._spawned_in:
+        return reruns
+    corrections = [other for other in later_runs if other.firing._corrects]
+    return [*filter(None, [await find_repetition(job_space, run.schedule, own_run, corrections)])]

@@ -6,7 +6,7 @@ It does not run again, with these exceptions:
   `coord schedule set` gives it a new time. If it gets a recurring rule in this way, all times of
   that rule run. The console, `coord schedule edit`, `coord schedule import`, an undo and
   `next_period=True` are stricter: the schedule runs again only on another day, at a time that it
-  has not had before.
+  has not had before. A push that was stopped halfway goes to the rest; see `repeated_sends`.
 - A job can set its own next time. If a run changes the rule of its own schedule in Python, all
   future times of the new rule run. Pass `next_period=True` if the job only adjusts tomorrow's time.
   Any other program that chooses each next time should set `at`, or pass `next_period=False`.
@@ -46,10 +46,10 @@ def sends_once_by_default(old: Schedule, new: Schedule) -> bool:
         return True  # keeps the protection that an earlier edit has stored
     is_polling = isinstance(new.rule, Every) and new.rule.interval_ms < DAY_MS
     is_other_function = not (old.pipeline or new.pipeline) and old.job.name != new.job.name
-    return not (is_polling or is_other_function or _is_called_by_run_of(new.name))
+    return not (is_polling or is_other_function or is_called_by_run_of(new.name))
 
 
-def _is_called_by_run_of(schedule: str) -> bool:
+def is_called_by_run_of(schedule: str) -> bool:
     """Tell whether a job sets its own next time. Skipping that time would end the chain."""
     context = current_job()
     run = run_of(context.job) if context else None

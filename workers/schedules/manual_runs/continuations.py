@@ -13,7 +13,10 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import due_text
 from coord.workers.schedules.edits.history import last_schedule, read_history
-from coord.workers.schedules.edits.repeated_sends import find_rescheduled_run
+from coord.workers.schedules.edits.repeated_sends import (
+    find_rescheduled_run,
+    is_planned_for_everybody,
+)
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.scheduler.requested_runs import request_stop
@@ -59,7 +62,7 @@ async def find_outdated_version(job_space: JobSpace, name: str, fired: Fired) ->
 async def why_not_correctable(job_space: JobSpace, name: str, run_id: str) -> str:
     """Return why a corrected text cannot be sent only to the rest of a run; "" if it can."""
     try:
-        fired, _ = await find_resumable_run(job_space, name, run_id, "stopped")
+        fired, _ = await find_resumable_run(job_space, name, run_id, "stopped", "failed")
         await find_correction(job_space, name, fired)
     except Refused as error:
         return str(error)
@@ -97,17 +100,24 @@ async def _check_not_corrected(
 async def _check_not_rescheduled(
     job_space: JobSpace, name: str, fired: Fired, kind: ResumeKind
 ) -> None:
-    """Raise Refused if a stopped run was given a new time, and has run again at that time.
+    """Raise Refused if a stopped run was given a new time, at which it goes to everybody.
 
     Failed jobs can still be retried, because a job that sets its own next `at` also keeps its
     occurrence, although each of its runs does other work.
     """
-    if kind == "stopped" and (later := await find_rescheduled_run(job_space, name, fired)):
-        raise Refused(
-            f"run {fired.job_id} of {name} was repeated at a new time as {later.job_id}, so its "
-            "stopped jobs would repeat that work; nothing was started. To start them anyway, use "
-            f"`coord schedule continue {name} --run {fired.job_id} --force` (force=True)"
-        )
+    if kind != "stopped":
+        return
+    if later := await find_rescheduled_run(job_space, name, fired):
+        repetition = f"was repeated at a new time as {later.job_id}"
+    elif await is_planned_for_everybody(job_space, name):
+        repetition = "is scheduled again for all recipients"
+    else:
+        return
+    raise Refused(
+        f"run {fired.job_id} of {name} {repetition}, so its stopped jobs would repeat that work; "
+        "nothing was started. To start them anyway, use "
+        f"`coord schedule continue {name} --run {fired.job_id} --force` (force=True)"
+    )
 
 
 async def find_missing_kinds(

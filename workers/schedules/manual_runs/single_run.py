@@ -25,7 +25,7 @@ from coord.workers.errors import (
     NothingToRetry,
     PipelineStillRunning,
 )
-from coord.workers.jobs.families.index import FamilyKeys, ResumeKind
+from coord.workers.jobs.families.index import ResumeKind
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.operations.old_children import OldChild, build_stop_children_txn
@@ -41,7 +41,12 @@ from coord.workers.schedules.edits.occurrence_status import (
     read_series,
     read_status,
 )
-from coord.workers.schedules.edits.repeated_sends import describe_repeat
+from coord.workers.schedules.edits.repeated_sends import (
+    describe_repeat,
+    describe_rest,
+    due_of_single_push,
+    find_halted_push,
+)
 from coord.workers.schedules.manual_runs.continuations import (
     continue_run,
     find_missing_kinds,
@@ -92,7 +97,12 @@ from coord.workers.schedules.scheduler.rerun_decision import (
     decide,
 )
 from coord.workers.schedules.scheduler.runs import RunRecord, read_runs
-from coord.workers.schedules.scheduler.spawned_jobs import find_correction, find_resumable_run
+from coord.workers.schedules.scheduler.spawned_jobs import (
+    build_correction,
+    find_correction,
+    find_resumable_run,
+    with_recipients,
+)
 from coord.workers.schedules.scheduler.starting import (
     ScheduleSnapshot,
     active_job,
@@ -106,6 +116,8 @@ from coord.workers.timetable.times import (
     iso,
     unpaused,
 )
+
+_RUN_AGAIN = "choose to send it to everybody again with --again (again=True)"
 
 
 @frozen
@@ -170,6 +182,10 @@ class ResumeLine(str):
     """The line of a plan that continues the spawned jobs of a run."""
 
 
+class RestLine(str):
+    """The line of a plan that sends a push only to the recipients that do not have it."""
+
+
 async def plan_run(context: EditContext, name: str, options: RunOptions) -> list[str]:
     """Return what `run` would do, and then its warnings; see `ScheduleStore.plan_run`."""
     decision = await _decide_with_warnings(context, name, options)
@@ -223,18 +239,16 @@ async def run(
 
 
 async def correct_run(context: EditContext, name: str, run_id: str) -> StartedId:
-    """Start the correction of a stopped run; see `ScheduleStore.correct_run`."""
+    """Start the correction of a stopped or partly failed run; see `ScheduleStore.correct_run`."""
     job_space = context.job_space
     for _ in range(TRIES_MAX):
         snapshot = await known_schedule(context, name)
-        old, _ = await find_resumable_run(job_space, name, run_id, "stopped")
+        old, _ = await find_resumable_run(job_space, name, run_id, "stopped", "failed")
         if snapshot.schedule.pipeline is not None:
             raise Refused(f"schedule {name} now starts a pipeline; nothing was started")
         correction = await find_correction(job_space, name, old)
         interval = replace(_repeat_interval(context, old), _corrects=correction)
-        await job_space.levels.check(interval)
-        is_stopped = ops.exists(FamilyKeys(job_space.places).stop(correction.family))
-        decision = _RunDecision(snapshot, interval, None, overlap=False, guards=[is_stopped])
+        decision = _RunDecision(snapshot, interval, None, overlap=False)
         if new_id := await job_space.leases.retrying(partial(_start, context, decision, interval)):
             return new_id
     raise Contended
@@ -276,6 +290,9 @@ async def _decide_with_warnings(
     snapshot = decision.known
     if decision.interval is None or snapshot.state is None or snapshot.schedule.pipeline:
         return decision
+    if due_of_single_push(snapshot.schedule) and not options.again:
+        decision = await _narrow_to_rest(context.job_space, decision, decision.interval)
+        assert decision.interval is not None
     last = await read_last_run(context.job_space, snapshot.schedule, snapshot.state)
     if last and last.progress and last.state in ("sending", *INCOMPLETE):
         interval = decision.interval
@@ -286,6 +303,24 @@ async def _decide_with_warnings(
                 decision, warnings=[describe_repeat(last, last.progress), *decision.warnings]
             )
     return decision
+
+
+async def _narrow_to_rest(
+    job_space: JobSpace, decision: _RunDecision, interval: Interval
+) -> _RunDecision:
+    """Let a requested run of a single push that was stopped halfway go only to the rest."""
+    schedule = decision.known.schedule
+    name = schedule.name
+    series = await read_series(job_space, schedule, decision.known.state)
+    pending = series.state._next_send_for(due_of_single_push(schedule))
+    interval = await with_recipients(job_space, name, series.state, interval)
+    is_for_everybody = interval.params or (pending and pending.to == "everybody")
+    push = await find_halted_push(job_space, series, schedule)
+    if push and (interval._corrects or (interval.is_for_now and not is_for_everybody)):
+        warning = await describe_rest(job_space, name, push, _RUN_AGAIN)
+        interval = replace(interval, _corrects=await build_correction(job_space, name, push.fired))
+        decision = evolve(decision, warnings=[RestLine(warning), *decision.warnings])
+    return evolve(decision, interval=interval)
 
 
 async def _decide_run(  # noqa: C901 - one branch for each state of the last run

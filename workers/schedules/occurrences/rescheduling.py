@@ -18,7 +18,7 @@ from coord.workers.schedules.occurrences.pairing import Pair, pair_occurrences
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.occurrences.slots import HOUR_MS, local_day, pattern_of, step_ms
 from coord.workers.schedules.pauses import gaps
-from coord.workers.schedules.schedule import Edit, Occurrence, Rule, Schedule
+from coord.workers.schedules.schedule import Edit, NextSend, Occurrence, Rule, Schedule
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.times import is_due, is_in_pause, iso
 
@@ -81,6 +81,7 @@ class Rescheduled:
         warnings: the changes that the editor probably did not intend.
         repeats_in: if an occurrence runs again, the period of the rule, such as "day".
         spent_gaps: the old gaps that prevent second runs. They apply even if the edit omits them.
+        next_send: who gets a partly sent push at its new time; None for any other edit.
     """
 
     schedule: Schedule
@@ -89,6 +90,7 @@ class Rescheduled:
     warnings: tuple[str, ...] = ()
     repeats_in: str = ""
     spent_gaps: tuple[Gap, ...] = ()
+    next_send: NextSend | None = None
 
 
 def changes_times(old: Rule, new: Rule) -> bool:

@@ -296,7 +296,10 @@ async def _resume(
     """Carry out and answer a request with `resume`."""
     for fired in await read_fired(job_space.client, job_space.places, name, request.number - 1):
         if request.resume and fired.number == request.number:
-            await resume_spawned_jobs(job_space, name, fired, request.resume)
+            try:
+                await resume_spawned_jobs(job_space, name, fired, request.resume)
+            except Refused as error:  # a correction has started since the request
+                log.warning("a run cannot be continued", schedule=name, error=str(error))
     await _reply(tenure, kv, msgspec.structs.replace(request, answer=StoppedRuns()))
 
 

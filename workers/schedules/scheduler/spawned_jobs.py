@@ -1,12 +1,15 @@
-"""Stops and resumes the jobs that a run has spawned; see `jobs.families.index`."""
+"""Stops, resumes and corrects the jobs that a run has spawned; see `jobs.families.index`."""
 
 from collections.abc import Sequence
 from contextlib import aclosing
 
-from attrs import evolve
+from attrs import evolve, frozen
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import Refused
+from coord.recipes.errors import Contended
+from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import Pages
 from coord.workers.functions.catalog import read_catalog
 from coord.workers.jobs.calls.options import ARGS
@@ -15,12 +18,13 @@ from coord.workers.jobs.families.index import FamilyKeys, ResumeKind
 from coord.workers.jobs.families.membership import run_key
 from coord.workers.jobs.families.stops import count_resumable, resume
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.operations.unsent_jobs import iter_unsent_jobs
+from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
+from coord.workers.jobs.operations.unsent_jobs import find_unsent_job, iter_unsent_jobs
 from coord.workers.jobs.run_info import Correction, has_per_run_key, key_header_of
+from coord.workers.schedules.schedule import ScheduleState
 from coord.workers.schedules.scheduler.intervals import FAILED
 from coord.workers.schedules.scheduler.runs import RunRecord, read_outcomes
-from coord.workers.timetable.intervals import PAGE_RUNS, Fired, read_fired
+from coord.workers.timetable.intervals import PAGE_RUNS, Fired, Interval, read_fired
 
 SAMPLED_JOBS = 1_000
 
@@ -29,6 +33,15 @@ class SpawnedBy(str):
     """The `run_key` of a run, in a list of things to stop: it stands for the spawned jobs."""
 
     __slots__ = ()
+
+
+@frozen
+class LastPush:
+    """The last run of a schedule that may have reached somebody, with its spawned jobs."""
+
+    fired: Fired
+    progress: RunProgress | None
+    is_stopped: bool
 
 
 async def with_progress(
@@ -57,12 +70,12 @@ async def stop_spawned_jobs(job_space: JobSpace, run: str, reason: str) -> None:
 
 
 async def find_resumable_run(
-    job_space: JobSpace, name: str, run_id: str, kind: ResumeKind
+    job_space: JobSpace, name: str, run_id: str, *kinds: ResumeKind
 ) -> tuple[Fired, RunProgress]:
     """Return the run with this ID, or for "" the last one that has spawned jobs, and its counts.
 
     Raises:
-        Refused: there is no such run, it has no such jobs, or they might be sent twice.
+        Refused: there is no such run, it has no jobs of these kinds, or they might be sent twice.
     """
     fired_runs = await read_fired(job_space.client, job_space.places, name)
     candidates = [fired for fired in fired_runs if run_id in ("", fired.job_id)]
@@ -73,7 +86,8 @@ async def find_resumable_run(
         raise Refused(f"the history of schedule {name} has no {subject} has spawned jobs")
     fired, progress = found[-1]
     assert progress is not None
-    if not count_resumable(progress, kind):
+    kind = " or ".join(kinds)
+    if not any(count_resumable(progress, each) for each in kinds):
         raise Refused(f"run {fired.job_id} of {name} has no {kind} jobs: {progress}")
     if later := await find_repetition(job_space, name, fired, fired_runs):
         raise Refused(
@@ -86,59 +100,135 @@ async def find_resumable_run(
 async def find_repetition(
     job_space: JobSpace, name: str, fired: Fired, fired_runs: Sequence[Fired]
 ) -> Fired | None:
-    """Return a later one of `fired_runs` that has repeated or corrected a run; None if none has."""
+    """Return a later one of `fired_runs` that sends to the rest of a run; None if none does.
+
+    A correction counts until it has removed the jobs that it replaced; see `corrected_runs`.
+    """
     occurrence = fired.firing.occurrence_unix_ms
+    run = _key_of(name, fired)
     for later in fired_runs:
         if later.number <= fired.number:
             continue
         if (correction := later.firing._corrects) is None:
             if occurrence and later.firing.occurrence_unix_ms == occurrence:
                 return later
-        elif correction.family == _key_of(name, fired):
-            (outcome,) = await read_outcomes(job_space, [(name, later.number, later.job_id)])
-            if outcome.state not in FAILED or await count_family(job_space, _key_of(name, later)):
+        elif correction.family == run:
+            mark = only(await job_space.client.get(FamilyKeys(job_space.places).taken_over(run)))
+            is_complete = mark is not None and int(mark.value) >= later.number
+            if not (is_complete or await _has_reached_nobody(job_space, name, later)):
                 return later
     return None
 
 
+async def _has_reached_nobody(job_space: JobSpace, name: str, fired: Fired) -> bool:
+    """Tell whether a run has failed or was cancelled without spawning a job."""
+    (outcome,) = await read_outcomes(job_space, [(name, fired.number, fired.job_id)])
+    return outcome.state in FAILED and not await count_family(job_space, _key_of(name, fired))
+
+
+async def read_last_push(job_space: JobSpace, name: str) -> LastPush | None:
+    """Return the last run of a schedule that may have reached somebody; None if there is none."""
+    for fired in reversed(await read_fired(job_space.client, job_space.places, name)):
+        if not await _has_reached_nobody(job_space, name, fired):
+            run = _key_of(name, fired)
+            (progress,) = await read_progress(job_space, [run])
+            if progress is None or progress.done + progress.cancelled == progress.total:
+                return LastPush(fired, progress, is_stopped=False)
+            stop = await job_space.client.get(FamilyKeys(job_space.places).stop(run))
+            return LastPush(fired, progress, is_stopped=bool(stop.kvs or progress.stopped))
+    return None
+
+
+async def count_reached(job_space: JobSpace, name: str, fired: Fired) -> int:
+    """Count the recipients that a run, and the runs that it corrects, have or may have reached."""
+    fired_runs = await read_fired(job_space.client, job_space.places, name)
+    corrections = {_key_of(name, each): each.firing._corrects for each in fired_runs}
+    runs = [_key_of(name, fired)]
+    while correction := corrections.get(runs[-1]):
+        runs.append(correction.family)
+    progresses = filter(None, await read_progress(job_space, runs))
+    return sum(progress.done + progress.interrupted for progress in progresses)
+
+
+async def with_recipients(
+    job_space: JobSpace, name: str, state: ScheduleState, interval: Interval
+) -> Interval:
+    """Return a run that is about to start as a correction, if an edit has asked for that."""
+    next_send = state._next_send_for(interval.occurrence_unix_ms)
+    if next_send is None or next_send.to == "everybody" or interval._is_again or interval._corrects:
+        return interval
+    push = await read_last_push(job_space, name)
+    if push is None or not (push.is_stopped or next_send.to == "rest"):
+        return interval
+    return replace(interval, _corrects=await build_correction(job_space, name, push.fired))
+
+
+async def build_correction(job_space: JobSpace, name: str, fired: Fired) -> Correction:
+    """Return how a new run reaches only the recipients that a run has missed, if there are any."""
+    run = _key_of(name, fired)
+    if fired.firing._corrects:
+        return Correction(run, fired.firing._corrects.key_header)
+    job = await find_unsent_job(job_space, run)
+    return Correction(run, key_header_of(job) if job else "")
+
+
 async def find_correction(job_space: JobSpace, name: str, fired: Fired) -> Correction:
-    """Return how a new run can reach only the recipients that a stopped run has missed.
+    """Like `build_correction`, for a run that has ended.
 
     Raises:
         Refused: its jobs do not identify their recipients, or some still wait.
     """
-    run = _key_of(name, fired)
-    counts = await count_family(job_space, run)
+    counts = await count_family(job_space, _key_of(name, fired))
+    if counts is None or counts.waiting:
+        raise Refused(f"run {fired.job_id} of {name} is not stopped as a whole; stop it first")
+    if why := await why_recipients_unknown(job_space, name, fired):
+        raise Refused(why)
+    return await build_correction(job_space, name, fired)
+
+
+async def why_recipients_unknown(job_space: JobSpace, name: str, fired: Fired) -> str:
+    """Return why the unsent jobs of a run do not identify their recipients; "" if they do."""
     catalog = await read_catalog(job_space.client, job_space.places)
     samples: dict[str, Job] = {}
-    async with aclosing(iter_unsent_jobs(job_space, run)) as jobs:
+    async with aclosing(iter_unsent_jobs(job_space, _key_of(name, fired))) as jobs:
         # The rest is only sampled. A job without a key is never replaced, and never sent twice.
         for _ in range(SAMPLED_JOBS):
             if (job := await anext(jobs, None)) is None:
                 break
             samples[job.name] = job
-    if counts is None or counts.waiting or not samples:
-        raise Refused(f"run {fired.job_id} of {name} is not stopped as a whole; stop it first")
     for job in samples.values():
         unique = options.unique if (options := catalog.options(job.name)) else None
         if job._lineage.ancestors:
-            raise Refused(f"its {job.name} jobs were not spawned by the scheduled job itself")
+            return f"its {job.name} jobs were not spawned by the scheduled job itself"
         if not has_per_run_key(job) or job.unique_until_unix_ms or (unique and unique.key == ARGS):
-            raise Refused(
+            return (
                 f"its {job.name} jobs do not say who their recipient is, so nobody can tell who "
                 'has the message. They need a key such as Unique(key="{device}", per_run=True), '
                 "without a window"
             )
-    return Correction(run, key_header_of(next(iter(samples.values()))))
+    return ""
 
 
 async def resume_spawned_jobs(
     job_space: JobSpace, name: str, fired: Fired, kind: ResumeKind
 ) -> None:
-    """Ask the steward to enqueue some spawned jobs of a run again; see `stops.resume`."""
+    """Ask the steward to enqueue some spawned jobs of a run again; see `stops.resume`.
+
+    Raises:
+        Refused: a later run sends to their recipients.
+    """
     run = _key_of(name, fired)
-    if progress := await count_family(job_space, run):
-        await resume(job_space, run, progress, kind)
+    for _ in range(TRIES_MAX):
+        later_runs = await read_fired(job_space.client, job_space.places, name, fired.number)
+        if later := await find_repetition(job_space, name, fired, later_runs):
+            raise Refused(f"run {later.job_id} of {name} sends to the rest; nothing was done")
+        # A correction that started after this check would send to the same recipients.
+        next_number = (later_runs[-1] if later_runs else fired).number + 1
+        guard = ops.missing(job_space.places.fired_run(name, next_number), prefix=True)
+        progress = await count_family(job_space, run)
+        if progress is None or await resume(job_space, run, progress, kind, [guard]):
+            return
+    raise Contended
 
 
 def _key_of(name: str, fired: Fired) -> str:

@@ -263,8 +263,9 @@ def test_the_rest_gets_the_corrected_text_also_after_a_second_stop(count):
         assert Counter(to for to, _ in shop.sent) == Counter(range(count))
         assert Counter(text for _, text in shop.sent) == {"old": 2, "new": 1, "newest": count - 3}
         assert str(schedules.runs("promo")[-1].progress) == f"{count - 3} of {count - 3} done"
-        assert (shop.states, list_problems(kit)) == (["stopped", "stopped", "done"], [])
-        with pytest.raises(Refused, match="was repeated as"):
+        assert (shop.states, list_problems(kit)) == (["done", "done", "done"], [])
+        assert [run.progress.total for run in schedules.runs("promo")] == [2, 1, count - 3]
+        with pytest.raises(Refused, match="has no stopped jobs"):
             schedules.continue_run("promo", old_id)
 
 
@@ -315,7 +316,7 @@ def test_failed_jobs_with_a_corrected_text_are_not_retried():
         shop.schedule()
         kit.advance(minutes=1)
         shop.schedule("new")
-        with pytest.raises(Refused, match=r"to all recipients.*--failed --force"):
+        with pytest.raises(Refused, match=r"--corrected.*--failed --force"):
             shop.app.schedules.continue_run("promo", failed=True)
 
 
@@ -367,7 +368,7 @@ def stop_a_single_push(shop, kit):
 
 @pytest.mark.parametrize("is_paused", [True, False])
 @pytest.mark.parametrize("at", [f"{DAY}T15:00:00Z", "2026-03-02T09:00:00Z"])
-def test_a_new_time_for_a_stopped_single_push_warns_about_its_recipients(at, is_paused, caplog):
+def test_sending_a_stopped_single_push_again_warns_about_its_recipients(at, is_paused, caplog):
     shop = Shop()
     with Kit(shop.app, start=START) as kit:
         schedules = shop.app.schedules
@@ -376,7 +377,7 @@ def test_a_new_time_for_a_stopped_single_push_warns_about_its_recipients(at, is_
             schedules.resume("promo")
         for new_time in (at, at.replace(":00:00", ":30:00")):
             caplog.clear()
-            schedules.edit("promo", at=new_time)
+            schedules.edit("promo", at=new_time, next_period=False)
             assert sum(REPEAT_WARNING in text for text in caplog.messages) == 1
         store = schedules_of(kit)
         plan = shop.app.wait(plan_continue(store, "promo", "", "stopped"))
@@ -414,7 +415,9 @@ def test_a_stopped_push_is_not_continued_after_it_has_run_at_a_new_time():
         schedules = shop.app.schedules
         stop_a_single_push(shop, kit)
         (stopped,) = schedules.runs("promo")
-        schedules.edit("promo", at=f"{DAY}T10:00:00Z")
+        schedules.edit("promo", at=f"{DAY}T10:00:00Z", next_period=False)
+        with pytest.raises(Refused, match="is scheduled again for all recipients"):
+            schedules.continue_run("promo")
         schedules.resume("promo")
         kit.advance(hours=2)
         assert (shop.states, len(shop.sent), list_problems(kit)) == (["stopped", "done"], 8, [])
