@@ -137,7 +137,7 @@ async def _build_txns(
         returned_revision = receipt.mod_revision if receipt else 0
         if status is not None and status.state not in (State.CANCELLED, State.EXPIRED):
             txn = _build_correction_txn(job_space, entry, status)
-        elif returned_revision > entry.mod_revision:
+        elif returned_revision > entry.mod_revision or _was_interrupted(job_space, entry, status):
             txn = PendingTxn((), _build_replacement_ops(job_space, entry, "cancelled"))
         else:
             txn = await _build_restore_txn(job_space, request, entry)
@@ -147,9 +147,26 @@ async def _build_txns(
     return await with_each(range(len(entries)), build)
 
 
+def _was_interrupted(job_space: JobSpace, entry: KeyValue, status: JobStatus | None) -> bool:
+    """Tell whether a stopped entry is the copy of another family's job that has started."""
+    has_started = bool(status and status.ending and status.ending.started_unix_ms)
+    return has_started and _is_stopped(job_space, entry)
+
+
+def _is_stopped(job_space: JobSpace, entry: KeyValue) -> bool:
+    keys = FamilyKeys(job_space.places)
+    return entry.key.startswith(keys.entries(keys.family_in(entry.key), "stopped"))
+
+
 async def _build_restore_txn(job_space: JobSpace, request: KeyValue, entry: KeyValue) -> PendingTxn:
     """Build the transaction that enqueues a kept job, or that cancels it if its key is taken."""
-    if (job := decode_job(entry.value)) is not None:
+    job = decode_job(entry.value)
+    if job is not None and job._has_owners and _is_stopped(job_space, entry):
+        # The stop has freed the key, so another family has continued the job if it has the key.
+        key = job_space.places.unique(job.unique) + job_id_in(entry).encode()
+        if (await job_space.client.get(key)).kvs:
+            return PendingTxn((), _build_replacement_ops(job_space, entry))
+    if job is not None:
         job = replace(attempts.reset(job), started_unix_ms=0, was_claimed=False)
         job = with_new_expiry(job, job_space.timer.now_unix_ms())
         with suppress(NotReplayable):

@@ -17,8 +17,8 @@ from coord.workers.jobs.job_space import TRIES_MAX
 from coord.workers.jobs.keys import STOP_REQUEST
 from coord.workers.jobs.lifecycle.durable import job_under
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
-from coord.workers.jobs.operations.cancellation import try_cancel
 from coord.workers.jobs.operations.purge import find_readable
+from coord.workers.jobs.operations.shared_spawns import Verdict, stop_member
 from coord.workers.jobs.queries.descendants import find_branch
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.queries.status import JobStatus
@@ -78,13 +78,22 @@ async def _sweep(tenure: Tenure, request: bytes) -> None:
     """Cancel the stopped jobs of a family, and delete its requests up to this one."""
     keys = FamilyKeys(tenure.places)
     family = keys.family_in(request)
+    await _cancel_members(tenure, family)
+    # The members of these families may have been spared only for this one.
+    async for page in Pages(tenure.client, keys.joined(family), limit=PAGE_ENTRIES):
+        others = [kv.key.removeprefix(keys.joined(family)).decode() for kv in page.kvs]
+        await with_each(others, partial(_cancel_members, tenure))
+    deletion = ops.delete(keys.sweep(family), range_end=ops.key_after(request))
+    await commit_txns(tenure, [PendingTxn((), (deletion,))])
+
+
+async def _cancel_members(tenure: Tenure, family: str) -> None:
+    keys = FamilyKeys(tenure.places)
     stops, _ = await read_all(tenure.client, keys.stop(family), prefix=True)
     if stops:
         async for page in Pages(tenure.client, keys.entries(family, "open"), limit=PAGE_ENTRIES):
             jobs = find_readable(tenure.job_space, map(job_id_in, page.kvs))
             await with_each([status async for status in jobs], partial(_cancel, tenure, stops))
-    deletion = ops.delete(keys.sweep(family), range_end=ops.key_after(request))
-    await commit_txns(tenure, [PendingTxn((), (deletion,))])
 
 
 async def _cancel(tenure: Tenure, stops: Stops, status: JobStatus | None) -> None:
@@ -95,10 +104,9 @@ async def _cancel(tenure: Tenure, stops: Stops, status: JobStatus | None) -> Non
             return
         if (stop := keys.find_stop_of(stops, status.job)) is None:
             return
-        guards = [tenure.guard(), ops.exists(stop.key)]
-        reason = stop.value.decode(errors="replace")
-        if await try_cancel(tenure.job_space, status, reason, guards=guards, stops_run=True):
+        verdict = await stop_member(tenure.job_space, status, stop, [tenure.guard()])
+        if verdict is not Verdict.CHANGED:
             return
-        if not (await tenure.client.txn(guards)).succeeded:
+        if not (await tenure.client.txn([tenure.guard(), ops.exists(stop.key)])).succeeded:
             return
         status = await find(tenure.job_space, status.id)

@@ -41,6 +41,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.operations import fan_outs
 from coord.workers.jobs.operations.fan_outs import PagedJob
+from coord.workers.jobs.operations.spawns import OWNERS_LEVEL, with_recorded_owners
 from coord.workers.jobs.operations.unsent_jobs import UnsentKeys
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.quota import Usage, quotas_over
@@ -166,6 +167,9 @@ class _Release:
             return False
         new_jobs = [_prepare(paged, continued) for paged in remaining_jobs[:count]]
         new_jobs = [each for each in new_jobs if await self._unsent_keys.admits(each.job)]
+        levels = self._tenure.job_space.levels
+        if any(each.job.unique for each in new_jobs) and await levels.is_reached(OWNERS_LEVEL):
+            new_jobs = [*map(with_recorded_owners, new_jobs)]
         now_unix_ms = self._timer.now_unix_ms()
         omitted = count - len(new_jobs)
         new_jobs, extra_ops = self._add_to_stages(self._places, fan_out.group, new_jobs)

@@ -75,13 +75,13 @@ class SpawnChore:
 
 
 async def _sweep(tenure: Tenure, job_space: JobSpace) -> set[bool | None]:
-    """Call `_enqueue_next_spawn` for each unique key, and return the distinct results."""
+    """Call `_enqueue_spawns` for each unique key, and return the distinct results."""
     outcomes: set[bool | None] = set()
     async for page in Pages(tenure.client, tenure.places.spawns, limit=PAGE_ENTRIES):
         by_key: dict[str, list[_Pending]] = {}
         for pending in await _read_pending(tenure, page.kvs):
             by_key.setdefault(pending.new.job.unique, []).append(pending)
-        coroutines = (_enqueue_next_spawn(tenure, job_space, spawns) for spawns in by_key.values())
+        coroutines = (_enqueue_spawns(tenure, job_space, spawns) for spawns in by_key.values())
         # All are awaited, so that none is still being sent when the chore starts again.
         for outcome in await asyncio.gather(*coroutines, return_exceptions=True):
             if isinstance(outcome, BaseException):
@@ -119,6 +119,18 @@ async def _read_pending(tenure: Tenure, kvs: Sequence[KeyValue]) -> list[_Pendin
         spawns.append(_Pending(new_job, origin_of(places, job_id, entry, job), job_kv))
     await commit_txns(tenure, [PendingTxn((), (ops.delete(kv.key),)) for kv in stale_entries])
     return spawns
+
+
+async def _enqueue_spawns(
+    tenure: Tenure, job_space: JobSpace, spawns: Sequence[_Pending]
+) -> bool | None:
+    """Carry out some spawns of one unique key; see `_enqueue_next_spawn` for the result."""
+    if not all(spawn.new.job._has_owners for spawn in spawns):
+        return await _enqueue_next_spawn(tenure, job_space, spawns)
+    for spawn in spawns:  # each has its own parent to record, so none can be merged
+        if not (outcome := await _enqueue_next_spawn(tenure, job_space, [spawn])):
+            return outcome
+    return True
 
 
 async def _enqueue_next_spawn(

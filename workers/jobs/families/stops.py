@@ -78,6 +78,7 @@ async def _stop_in_family(space: Space, family: str, lineages: Set[Ancestors], r
         keys.entries(CHILDREN + family, "open"),
         keys.fan_outs(family),
         keys.resumes(family),
+        keys.joined(family),
     )
     is_idle = [ops.missing(prefix, prefix=True) for prefix in prefixes]
     for some in batched(sorted(lineages), PAGE_ENTRIES, strict=False):

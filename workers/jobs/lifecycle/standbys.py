@@ -92,7 +92,7 @@ def build_failure_ops(places: Places, job_id: JobId, job: Job, failures: int) ->
     entry = places.unique(job.unique) + job_id.encode()
     # Without the revision of the job's call, a pending spawn would mistake this write for a later
     # call; see `ownership.last_call`. The entry of a spawned job has that revision already.
-    plain_value = new_entry(digest_in(job.key_filling), job.group)
+    plain_value = new_entry(digest_in(job.key_filling), job.group, is_spawned=job._has_owners)
     rewrite = ops.txn(
         [ops.value(entry, "==", plain_value)],
         [ops.put(entry, b"%d %b" % (enqueued_revision(job_id.item.encode()), plain_value))],

@@ -7,6 +7,7 @@ from coord.errors import Misuse
 from coord.protocol.requests import Compare, TxnOp
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.fields.fillings import digest_in
+from coord.workers.jobs.fields.owners import new_entry
 from coord.workers.jobs.job import (
     ARGS_KEPT_BYTES_MAX,
     Job,
@@ -90,9 +91,8 @@ def put_back(
     if job.expires_unix_ms:
         operations.append(due_put(places, job.expires_unix_ms, job_id, DueKind.EXPIRE))
     if needs_unique_key(job, now_unix_ms):
-        operations.append(
-            ops.put(places.unique(job.unique) + encoded_id, digest_in(job.key_filling))
-        )
+        entry = new_entry(digest_in(job.key_filling), job.group, is_spawned=job._has_owners)
+        operations.append(ops.put(places.unique(job.unique) + encoded_id, entry))
         if job.unique_until_unix_ms:
             release = due_put(places, job.unique_until_unix_ms, job_id, DueKind.FORGET_UNIQUE)
             operations.append(ops.put(release.key, job.unique))

@@ -8,6 +8,7 @@ collisions                 whether a call really duplicates the job that holds i
 standbys                   handles a `keep` call that finds a failing job
 older_keys                 finds jobs whose unique key an earlier release made differently
 ownership                  joins a child job, and cancels it when its last owner gives it up
+shared_spawns              stops a spawned job with a unique key, unless other callers need it
 old_children               keeps child jobs of an earlier run from overwriting newer results
 receipts                   idempotency keys, which make a request safe to repeat
 ids                        finds the job for the id of a row in an outbox

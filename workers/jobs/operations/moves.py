@@ -19,6 +19,7 @@ from coord.recipes.mirror import read_all
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.owners import new_entry
 from coord.workers.jobs.fleet.functions import Parameters, decode_functions, last_functions_key
 from coord.workers.jobs.job import Job, JobId, JobOutcome, encode_job, encode_outcome, rank
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
@@ -214,8 +215,13 @@ def _build_move_txn(
 def _build_unique_transfer_op(places: Places, job: Job, old_id: JobId, new_id: JobId) -> TxnOp:
     """Build the operation that passes the unique key to the new id, if the old id has it."""
     old_key = places.unique(job.unique) + old_id.encode()
-    entry = ops.put(places.unique(job.unique) + new_id.encode(), digest_in(job.key_filling))
-    operations: list[TxnOp] = [ops.delete(old_key), entry]
+    new_key = places.unique(job.unique) + new_id.encode()
+    digest = digest_in(job.key_filling)
+    entry: TxnOp = ops.put(new_key, digest)
+    if job._has_owners:  # a value cannot be copied, so a job that others have joined is spared
+        unshared = new_entry(digest, job.group, is_spawned=True)
+        entry = ops.txn([ops.value(old_key, "==", unshared)], [ops.put(new_key, unshared)], [entry])
+    operations: list[TxnOp] = [entry, ops.delete(old_key)]
     if until_unix_ms := job.unique_until_unix_ms:
         operations.append(due_delete(places, until_unix_ms, old_id, DueKind.FORGET_UNIQUE))
         release_timer = due_put(places, until_unix_ms, new_id, DueKind.FORGET_UNIQUE)

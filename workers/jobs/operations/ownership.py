@@ -10,8 +10,10 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.families.index import FamilyKeys, spawner_of
 from coord.workers.jobs.fields.owners import (
     ANYONE,
+    is_stoppable,
     owner_of,
     owners_in,
     with_joined_owner,
@@ -43,23 +45,38 @@ def _build_owners_put(entry: KeyValue, value: bytes) -> Put:
     return ops.put(entry.key, value)
 
 
-async def add_owner(job_space: JobSpace, call: Job, entry: KeyValue, holder: JobId) -> bool:
+async def add_owner(
+    job_space: JobSpace, call: Job, entry: KeyValue, holder: JobId, holder_family: str = ""
+) -> bool:
     """Record that a call has joined the holder of its key; return False if it must try again.
+
+    Given the family of a spawned holder, a spawned call is recorded as its parent.
 
     Raises:
         Refused: the caller's role cannot record that, so the holder's parent could drop the call.
     """
-    value = with_joined_owner(entry.value, call.group)
+    spawner = (
+        spawner_of(call) if holder_family and call._spawned_in and not call.has_parent else None
+    )
+    value = with_joined_owner(entry.value, call.group, spawner)
     if value == entry.value:
         return True
     cancel_keys = [job_space.places.cancel(holder), FlowKeys(job_space.places, holder).undo]
-    guards = [] if call.unique_until_unix_ms else [ops.missing(key) for key in cancel_keys]
+    may_join_cancelled = call.unique_until_unix_ms and not is_stoppable(entry.value)
+    guards = [] if may_join_cancelled else [ops.missing(key) for key in cancel_keys]
+    links = []
+    if spawner and spawner.family != holder_family:  # so that a stop of that family finds the job
+        links = [
+            ops.put(FamilyKeys(job_space.places).joined(spawner.family) + holder_family.encode())
+        ]
     try:
         # Each lost race adds an owner, and the entry stops changing at OWNERS_MAX.
         while value != entry.value:
             unchanged = ops.modified(entry.key, "==", entry.mod_revision)
             reply = await job_space.client.txn(
-                [unchanged, *guards], [_build_owners_put(entry, value)], [ops.get(entry.key)]
+                [unchanged, *guards],
+                [_build_owners_put(entry, value), *links],
+                [ops.get(entry.key)],
             )
             if reply.succeeded:
                 break
@@ -67,12 +84,12 @@ async def add_owner(job_space: JobSpace, call: Job, entry: KeyValue, holder: Job
             if current is None or current.mod_revision == entry.mod_revision:
                 return False
             entry = current
-            value = with_joined_owner(entry.value, call.group)
+            value = with_joined_owner(entry.value, call.group, spawner)
     except Refused as error:
         if error.code is not ErrorCode.PERMISSION_DENIED:
             raise
         raise Refused(
-            f"permission denied: job {call.name} was not enqueued, because the child job {holder} "
+            f"permission denied: job {call.name} was not enqueued, because the job {holder} "
             f"has its unique key, and this role cannot keep that job from being cancelled. Give "
             f"the role access to queue {holder.queue}, or try again after that job has ended",
             error.code,

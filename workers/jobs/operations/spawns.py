@@ -8,6 +8,7 @@ under its policy and with the same ID, or deletes it.
 
 - Several spawns with the same key are treated like enqueue calls in the same order. A pending spawn
   never overwrites a later call.
+- Only the steward drops a duplicate of a job that has owners, because it must record the parent.
 - A group or stage waits for the spawned job, but not for a job outside the group that already holds
   the key. A stage's job that `replace` replaces does not count as failed.
 - With `stage=`, the key is unique among the jobs added to that stage, and is not held in the queue.
@@ -29,6 +30,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
+from coord.workers.jobs.families.index import spawner_of
 from coord.workers.jobs.fields.fillings import clashes
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
@@ -42,6 +44,7 @@ from coord.workers.jobs.operations.enqueue import build_enqueue_txn, limited
 # A request contains each spawned job twice, once in each branch of a transaction. Sizes are
 # therefore counted per copy, and this is one copy's share of a unique key's conditions and entries.
 KEYS_BYTES = 400
+OWNERS_LEVEL = 10  # an older worker would drop a duplicate without recording its parent
 
 
 class Policy(msgspec.Struct, frozen=True):
@@ -49,6 +52,17 @@ class Policy(msgspec.Struct, frozen=True):
 
     when_taken: WhenTaken
     wait_max_ms: int = 0
+
+
+def with_recorded_owners(new_job: NewJob) -> NewJob:
+    """Return a spawned job that stops with its last owner, if its policy allows that.
+
+    The space must have OWNERS_LEVEL.
+    """
+    job = new_job.job
+    if not (job.unique and job._spawned_in) or new_job.when_taken.prefers_later:
+        return new_job
+    return replace(new_job, job=replace(job, _has_owners=True))
 
 
 def build_spawn_ops(
@@ -119,6 +133,9 @@ def _build_duplicate_conditions(places: Places, new: NewJob) -> list[Compare]:
     is_taken = replace(ops.exists(key), range_end=ops.prefix_end(key))
     # The job that holds the key is not known here, and any cancellation might be about to free it.
     conditions = [is_taken, ops.missing(places.cancels, prefix=True)]
+    conditions.append(
+        replace(ops.value(key, "==", b""), range_end=ops.prefix_end(key))
+    )  # no owners
     if new.when_taken is WhenTaken.KEEP:
         # If the holder is the child of a durable function, the steward must record its new owner.
         conditions.append(ops.missing(places.groups + FLOW_GROUPS.encode(), prefix=True))
@@ -168,7 +185,10 @@ def _can_merge(first: NewJob, second: NewJob) -> bool:
     )
     # Different arguments can fill a key's template to the same text, and are then no duplicates.
     is_other_call = clashes(first.job.key_filling, second.job.key_filling)
-    return first.when_taken is second.when_taken and not (must_run_separately or is_other_call)
+    has_other_owner = first.job._has_owners and spawner_of(first.job) != spawner_of(second.job)
+    return first.when_taken is second.when_taken and not (
+        must_run_separately or is_other_call or has_other_owner
+    )
 
 
 def read_entry(places: Places, kv: KeyValue) -> tuple[JobId, Policy]:

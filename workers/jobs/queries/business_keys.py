@@ -81,9 +81,8 @@ async def build_replay_txn(
         unique_entry = only(await client.get(unique_prefix, prefix=True, limit=1))
         if unique_entry is None:  # also its window, if it had one, is over
             job = replace(job, unique_until_unix_ms=0)
-            entry = ops.put(
-                unique_prefix + job_id.encode(), new_entry(digest_in(job.key_filling), job.group)
-            )
+            value = new_entry(digest_in(job.key_filling), job.group, is_spawned=job._has_owners)
+            entry = ops.put(unique_prefix + job_id.encode(), value)
             # A new job may take the key between the read above and the commit.
             key_txn = PendingTxn((ops.missing(unique_prefix, prefix=True),), (entry,))
         elif (holder := key_holder(unique_prefix, unique_entry)) == job_id:

@@ -75,7 +75,7 @@ class Runner:
         self._log_feeds = LogFeeds(client, places, name, self._request_log)
         self.log_writer = LogWriter(client, places, timer)
         self.stops = PipelineStops(client, places, held, self._on_checked, self._abort)
-        self.family_stops = FamilyStops(client, places, held, self._abort)
+        self.family_stops = FamilyStops(context.job_space, held, self._abort)
         self.gatherer = Gatherer(client, places, name, pool, timer, context.held.queue_slots, self)
         self.start_group = StartGroup()
         self.records = ClaimRecords(
@@ -111,7 +111,7 @@ class Runner:
         self._context.keep_running(
             self.canceller.run(),
             self.stops.follow(),
-            self.family_stops.follow(),
+            self.family_stops.follow(self.dispatcher.remove, self.queue_all),
             self._log_feeds.follow(),
             self.log_writer.run(),
             self._starts.send(),
