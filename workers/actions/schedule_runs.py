@@ -41,12 +41,9 @@ from coord.workers.schedules.manual_runs.single_run import RepairLine, ResumeLin
 from coord.workers.schedules.message import text_of
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import Backfill, Schedule
+from coord.workers.schedules.scheduler.corrections import count_reached, find_correction
 from coord.workers.schedules.scheduler.runs import RunRecord
-from coord.workers.schedules.scheduler.spawned_jobs import (
-    count_reached,
-    find_correction,
-    find_resumable_run,
-)
+from coord.workers.schedules.scheduler.spawned_jobs import find_resumable_run
 from coord.workers.schedules.scheduler.unfinished_runs import runs_up_to
 from coord.workers.schedules.sheets.schedule_labels import is_derived_name, schedule_label
 from coord.workers.schedules.store import ScheduleStore

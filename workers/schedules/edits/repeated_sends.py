@@ -21,14 +21,14 @@ from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.gaps import is_skipped, moves_of
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import NextSend, Occurrence, Once, Schedule
-from coord.workers.schedules.scheduler.runs import RunRecord, read_runs_of
-from coord.workers.schedules.scheduler.spawned_jobs import (
+from coord.workers.schedules.scheduler.corrections import (
     LastPush,
     count_reached,
     read_last_push,
     why_recipients_unknown,
-    with_progress,
 )
+from coord.workers.schedules.scheduler.runs import RunRecord, read_runs_of
+from coord.workers.schedules.scheduler.spawned_jobs import with_progress
 from coord.workers.schedules.scheduler.starting import read_schedule
 from coord.workers.timetable.intervals import Fired, read_fired
 

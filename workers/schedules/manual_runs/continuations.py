@@ -19,10 +19,10 @@ from coord.workers.schedules.edits.repeated_sends import (
 )
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.scheduler.corrections import find_correction
 from coord.workers.schedules.scheduler.requested_runs import request_stop
 from coord.workers.schedules.scheduler.runs import RunRecord
 from coord.workers.schedules.scheduler.spawned_jobs import (
-    find_correction,
     find_resumable_run,
     resume_spawned_jobs,
     with_progress,

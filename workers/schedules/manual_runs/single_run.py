@@ -74,6 +74,11 @@ from coord.workers.schedules.schedule import (
     Overlap,
     StartedId,
 )
+from coord.workers.schedules.scheduler.corrections import (
+    build_correction,
+    find_correction,
+    with_recipients,
+)
 from coord.workers.schedules.scheduler.intervals import (
     IntervalRecord,
     read_intervals,
@@ -97,12 +102,7 @@ from coord.workers.schedules.scheduler.rerun_decision import (
     decide,
 )
 from coord.workers.schedules.scheduler.runs import RunRecord, read_runs
-from coord.workers.schedules.scheduler.spawned_jobs import (
-    build_correction,
-    find_correction,
-    find_resumable_run,
-    with_recipients,
-)
+from coord.workers.schedules.scheduler.spawned_jobs import find_resumable_run
 from coord.workers.schedules.scheduler.starting import (
     ScheduleSnapshot,
     active_job,
@@ -292,10 +292,10 @@ async def _decide_with_warnings(
         return decision
     if due_of_single_push(snapshot.schedule) and not options.again:
         decision = await _narrow_to_rest(context.job_space, decision, decision.interval)
-        assert decision.interval is not None
     last = await read_last_run(context.job_space, snapshot.schedule, snapshot.state)
     if last and last.progress and last.state in ("sending", *INCOMPLETE):
         interval = decision.interval
+        assert interval is not None
         if (
             interval.is_for_now or interval.due_unix_ms == last.due_unix_ms
         ) and not interval._corrects:

@@ -20,5 +20,6 @@ misses                           records missed scheduled times until they are r
 deadlines, expiry                reports late runs; deletes a schedule after its last run
 unfinished_runs                  finds and cancels unfinished runs
 spawned_jobs                     stops and resumes the jobs that a run has spawned
+corrections                      prepares a run that goes only to the rest of an earlier one
 requested_runs                   what the steward does for a role that may not write to queues
 """

@@ -1,47 +1,28 @@
-"""Stops, resumes and corrects the jobs that a run has spawned; see `jobs.families.index`."""
+"""Stops and resumes the jobs that a run has spawned; see `jobs.families.index`."""
 
 from collections.abc import Sequence
-from contextlib import aclosing
 
-from attrs import evolve, frozen
-from msgspec.structs import replace
+from attrs import evolve
 
 from coord.client import ops
 from coord.errors import Refused
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import Pages
-from coord.workers.functions.catalog import read_catalog
-from coord.workers.jobs.calls.options import ARGS
 from coord.workers.jobs.families.counts import RunProgress, count_family, read_progress
 from coord.workers.jobs.families.index import FamilyKeys, ResumeKind
 from coord.workers.jobs.families.membership import run_key
 from coord.workers.jobs.families.stops import count_resumable, resume
-from coord.workers.jobs.job import Job
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
-from coord.workers.jobs.operations.unsent_jobs import find_unsent_job, iter_unsent_jobs
-from coord.workers.jobs.run_info import Correction, has_per_run_key, key_header_of
-from coord.workers.schedules.schedule import ScheduleState
 from coord.workers.schedules.scheduler.intervals import FAILED
 from coord.workers.schedules.scheduler.runs import RunRecord, read_outcomes
-from coord.workers.timetable.intervals import PAGE_RUNS, Fired, Interval, read_fired
-
-SAMPLED_JOBS = 1_000
+from coord.workers.timetable.intervals import PAGE_RUNS, Fired, read_fired
 
 
 class SpawnedBy(str):
     """The `run_key` of a run, in a list of things to stop: it stands for the spawned jobs."""
 
     __slots__ = ()
-
-
-@frozen
-class LastPush:
-    """The last run of a schedule that may have reached somebody, with its spawned jobs."""
-
-    fired: Fired
-    progress: RunProgress | None
-    is_stopped: bool
 
 
 async def with_progress(
@@ -79,7 +60,7 @@ async def find_resumable_run(
     """
     fired_runs = await read_fired(job_space.client, job_space.places, name)
     candidates = [fired for fired in fired_runs if run_id in ("", fired.job_id)]
-    progresses = await read_progress(job_space, [_key_of(name, fired) for fired in candidates])
+    progresses = await read_progress(job_space, [family_of(name, fired) for fired in candidates])
     found = [pair for pair in zip(candidates, progresses, strict=True) if pair[1]]
     if not found:
         subject = f"run {run_id} that" if run_id else "run that"
@@ -105,7 +86,7 @@ async def find_repetition(
     A correction counts until it has removed the jobs that it replaced; see `corrected_runs`.
     """
     occurrence = fired.firing.occurrence_unix_ms
-    run = _key_of(name, fired)
+    run = family_of(name, fired)
     for later in fired_runs:
         if later.number <= fired.number:
             continue
@@ -115,98 +96,15 @@ async def find_repetition(
         elif correction.family == run:
             mark = only(await job_space.client.get(FamilyKeys(job_space.places).taken_over(run)))
             is_complete = mark is not None and int(mark.value) >= later.number
-            if not (is_complete or await _has_reached_nobody(job_space, name, later)):
+            if not (is_complete or await has_reached_nobody(job_space, name, later)):
                 return later
     return None
 
 
-async def _has_reached_nobody(job_space: JobSpace, name: str, fired: Fired) -> bool:
+async def has_reached_nobody(job_space: JobSpace, name: str, fired: Fired) -> bool:
     """Tell whether a run has failed or was cancelled without spawning a job."""
     (outcome,) = await read_outcomes(job_space, [(name, fired.number, fired.job_id)])
-    return outcome.state in FAILED and not await count_family(job_space, _key_of(name, fired))
-
-
-async def read_last_push(job_space: JobSpace, name: str) -> LastPush | None:
-    """Return the last run of a schedule that may have reached somebody; None if there is none."""
-    for fired in reversed(await read_fired(job_space.client, job_space.places, name)):
-        if not await _has_reached_nobody(job_space, name, fired):
-            run = _key_of(name, fired)
-            (progress,) = await read_progress(job_space, [run])
-            if progress is None or progress.done + progress.cancelled == progress.total:
-                return LastPush(fired, progress, is_stopped=False)
-            stop = await job_space.client.get(FamilyKeys(job_space.places).stop(run))
-            return LastPush(fired, progress, is_stopped=bool(stop.kvs or progress.stopped))
-    return None
-
-
-async def count_reached(job_space: JobSpace, name: str, fired: Fired) -> int:
-    """Count the recipients that a run, and the runs that it corrects, have or may have reached."""
-    fired_runs = await read_fired(job_space.client, job_space.places, name)
-    corrections = {_key_of(name, each): each.firing._corrects for each in fired_runs}
-    runs = [_key_of(name, fired)]
-    while correction := corrections.get(runs[-1]):
-        runs.append(correction.family)
-    progresses = filter(None, await read_progress(job_space, runs))
-    return sum(progress.done + progress.interrupted for progress in progresses)
-
-
-async def with_recipients(
-    job_space: JobSpace, name: str, state: ScheduleState, interval: Interval
-) -> Interval:
-    """Return a run that is about to start as a correction, if an edit has asked for that."""
-    next_send = state._next_send_for(interval.occurrence_unix_ms)
-    if next_send is None or next_send.to == "everybody" or interval._is_again or interval._corrects:
-        return interval
-    push = await read_last_push(job_space, name)
-    if push is None or not (push.is_stopped or next_send.to == "rest"):
-        return interval
-    return replace(interval, _corrects=await build_correction(job_space, name, push.fired))
-
-
-async def build_correction(job_space: JobSpace, name: str, fired: Fired) -> Correction:
-    """Return how a new run reaches only the recipients that a run has missed, if there are any."""
-    run = _key_of(name, fired)
-    if fired.firing._corrects:
-        return Correction(run, fired.firing._corrects.key_header)
-    job = await find_unsent_job(job_space, run)
-    return Correction(run, key_header_of(job) if job else "")
-
-
-async def find_correction(job_space: JobSpace, name: str, fired: Fired) -> Correction:
-    """Like `build_correction`, for a run that has ended.
-
-    Raises:
-        Refused: its jobs do not identify their recipients, or some still wait.
-    """
-    counts = await count_family(job_space, _key_of(name, fired))
-    if counts is None or counts.waiting:
-        raise Refused(f"run {fired.job_id} of {name} is not stopped as a whole; stop it first")
-    if why := await why_recipients_unknown(job_space, name, fired):
-        raise Refused(why)
-    return await build_correction(job_space, name, fired)
-
-
-async def why_recipients_unknown(job_space: JobSpace, name: str, fired: Fired) -> str:
-    """Return why the unsent jobs of a run do not identify their recipients; "" if they do."""
-    catalog = await read_catalog(job_space.client, job_space.places)
-    samples: dict[str, Job] = {}
-    async with aclosing(iter_unsent_jobs(job_space, _key_of(name, fired))) as jobs:
-        # The rest is only sampled. A job without a key is never replaced, and never sent twice.
-        for _ in range(SAMPLED_JOBS):
-            if (job := await anext(jobs, None)) is None:
-                break
-            samples[job.name] = job
-    for job in samples.values():
-        unique = options.unique if (options := catalog.options(job.name)) else None
-        if job._lineage.ancestors:
-            return f"its {job.name} jobs were not spawned by the scheduled job itself"
-        if not has_per_run_key(job) or job.unique_until_unix_ms or (unique and unique.key == ARGS):
-            return (
-                f"its {job.name} jobs do not say who their recipient is, so nobody can tell who "
-                'has the message. They need a key such as Unique(key="{device}", per_run=True), '
-                "without a window"
-            )
-    return ""
+    return outcome.state in FAILED and not await count_family(job_space, family_of(name, fired))
 
 
 async def resume_spawned_jobs(
@@ -217,7 +115,7 @@ async def resume_spawned_jobs(
     Raises:
         Refused: a later run sends to their recipients.
     """
-    run = _key_of(name, fired)
+    run = family_of(name, fired)
     for _ in range(TRIES_MAX):
         later_runs = await read_fired(job_space.client, job_space.places, name, fired.number)
         if later := await find_repetition(job_space, name, fired, later_runs):
@@ -231,5 +129,6 @@ async def resume_spawned_jobs(
     raise Contended
 
 
-def _key_of(name: str, fired: Fired) -> str:
+def family_of(name: str, fired: Fired) -> str:
+    """Return the `run_key` of a schedule's run."""
     return run_key(name, fired.number, fired.firing.due_unix_ms)
