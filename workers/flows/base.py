@@ -17,6 +17,7 @@ from coord.errors import Misuse
 from coord.workers.child_protocol import step_log
 from coord.workers.errors import UnknownJob
 from coord.workers.flows import deadlines
+from coord.workers.flows.errors import StepKeyExpired
 from coord.workers.flows.messages import Answer, Limit, Question, Request, encode
 from coord.workers.flows.records import Kind, short_name
 from coord.workers.flows.replay.arguments import with_first_arguments
@@ -115,7 +116,8 @@ class FlowBase[Done, Won](DurableContext):
         """The running step's idempotency key, as 32 hexadecimal digits.
 
         It is unique to this step, and the same in every attempt. Pass it to services such as
-        payment providers.
+        payment providers. They forget a key, so a step with default retries waits for a person
+        instead of using it more than a day after a failed attempt.
 
         Raises:
             Misuse: no step is running.
@@ -123,6 +125,9 @@ class FlowBase[Done, Won](DurableContext):
         if (step := _step_here.get()) is None:
             raise Misuse("flow.key is only available inside a step; read it in the step's function")
         step.step.note_key_read()
+        step.key_read_unix_ms = step.key_read_unix_ms or self._timer.now_unix_ms()
+        if step.is_key_expired:
+            raise StepKeyExpired
         return self._replay.run.key(step.name)
 
     @property

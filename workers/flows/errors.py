@@ -54,6 +54,10 @@ class Suspended(BaseException):
     """Exits a durable function that will continue later. Its further calls are ignored."""
 
 
+class StepKeyExpired(BaseException):
+    """Stops an attempt of a step that must not use its key. `except Exception` lets it pass."""
+
+
 class Unkeepable(Misuse):
     """A state cannot be stored. Like a mistake in the code, that suspends the function."""
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.paging import Pages, read_each
-from coord.workers.flows.records import Record, decode_record, encode_record
+from coord.workers.flows.records import RELOAD, Record, decode_record, encode_record
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
@@ -94,7 +94,7 @@ async def build_replay_txns(
 
     For the `repeated` jobs, a reload is recorded, which permits one more attempt of their step.
     """
-    reload = UserAction("wake", "a reload", job_space.timer.now_unix_ms())
+    reload = UserAction("wake", RELOAD, job_space.timer.now_unix_ms())
     places = job_space.places
     txns = list[PendingTxn]()
     is_limited = bool((await job_space.client.get(places.queue(queue).limit)).kvs)

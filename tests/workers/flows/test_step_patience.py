@@ -83,7 +83,7 @@ def single_attempt(flow, ship, book):
 
 
 class Order:
-    def __init__(self, body, make_error):
+    def __init__(self, body, make_error, *, reads_key=True):
         self.app = App()
         self.ledger = []
         self.attempts = 0
@@ -92,7 +92,7 @@ class Order:
             self.ledger.append(line)
 
         def ship(flow: Flow) -> None:
-            assert flow.key
+            assert not reads_key or flow.key
             self.attempts += 1
             if error := make_error():
                 raise error
@@ -155,7 +155,7 @@ def describe(order, job_id):
 
 @pytest.mark.parametrize("body", [uncaught, raises_later])
 def test_after_the_first_day_only_a_person_or_a_reload_repeats_a_step(body):
-    order = Order(body, lambda: URLError("503"))
+    order = Order(body, lambda: URLError("503"), reads_key=False)
     with order.kit as kit:
         job_id = order.fulfil.enqueue().id
         kit.advance(hours=8)
@@ -180,7 +180,7 @@ def test_after_the_first_day_only_a_person_or_a_reload_repeats_a_step(body):
 
 
 def test_a_bug_is_tried_daily():
-    order = Order(uncaught, NameError)
+    order = Order(uncaught, NameError, reads_key=False)
     with order.kit as kit:
         order.fulfil.enqueue()
         kit.advance(days=3)

@@ -91,12 +91,15 @@ def test_a_total_limit_still_ends_the_job():
         assert (shop.requests, handle.status().state) == (1, State.DEAD)
 
 
-def test_a_job_that_polls_for_days_after_one_timeout_continues():
-    shop = Shop(TimeoutError(), *(Snooze(after="20h") for _ in range(3)))
-    with Kit(shop.app) as kit:
+@pytest.mark.parametrize(
+    ("errors", "requests", "state"), [([], 4, State.DONE), ([TimeoutError()], 3, State.LATER)]
+)
+def test_a_snooze_neither_starts_nor_clears_the_day(errors, requests, state):
+    shop = Shop(*errors, *(Snooze(after="20h") for _ in range(3)))
+    with Kit(shop.app, check_failures=False) as kit:
         handle = shop.pay.enqueue()
         kit.advance(days=3)
-        assert handle.status().state is State.DONE
+        assert (shop.requests, handle.status().state) == (requests, state)
 
 
 def test_a_job_that_does_not_read_its_key_is_repeated():

@@ -9,8 +9,8 @@ the key was read, so the decision falls when an attempt reads it: more than a da
 the attempt stops at that line, and the job waits for a person. It stays unfinished meanwhile, so
 nothing that depends on it continues.
 
-A checkpoint, a `Snooze` and a person's retry clear the time. The steps of durable functions have
-their own keys and rules.
+A checkpoint and a person's retry clear the time; a `Snooze` does not. The steps of durable
+functions have their own keys; see `key_expiry`.
 """
 
 from msgspec.structs import replace
