@@ -36,7 +36,6 @@ Work that an attempt leaves running:
   given_up_work     records that a job has cancelled that work, or stopped waiting for it
   started_programs  the programs among that work
   kept_objects      whether a module keeps such a program for later jobs
-  installed_code    tells the work of libraries from that of the application
   background_work   whether an idle child still has such work, and so must not exit
   pool_backlog      whether a call in a pool delays other calls
 """

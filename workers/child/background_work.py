@@ -11,7 +11,7 @@ import traceback
 from types import FrameType
 
 from coord.process.process_table import has_programs
-from coord.workers.child.installed_code import is_installed
+from coord.workers.flows.source import is_installed
 
 _POOL_LOOP = ("concurrent.futures.thread", "_worker")
 _HELPERS = (  # the module, its object, and the attribute with the process ID

@@ -29,12 +29,12 @@ from coord.client.config import embedded
 from coord.process.process_table import MARK_VARIABLE
 from coord.workers.child.capture import current
 from coord.workers.child.given_up_work import track_giving_up
-from coord.workers.child.installed_code import is_installed
 from coord.workers.child.patching import wrap
 from coord.workers.child.pool_backlog import note_pool
 from coord.workers.child.started_programs import Starter
 from coord.workers.child.started_work import Activity, Host, StartedWork
 from coord.workers.child_protocol import Tail, step_log
+from coord.workers.flows.source import is_installed
 
 _INTERMEDIARIES = ("asyncio.", "coord.workers.flows.asyncio_hooks", "sentry_sdk.integrations.")
 """The modules that start threads and tasks on behalf of their callers."""

@@ -132,7 +132,7 @@ class Scheduler:
                 self._run.find_mistake(error) is None
                 and self._run.is_answered(suspending_error, handlers)
             )
-            or mentions((frame.f_code for frame in handlers.outer_frames), classes)
+            or mentions(((frame.f_code, None) for frame in handlers.outer_frames), classes)
             or handlers.catch(classes, also_later=True)
         )
         if not is_caught:

@@ -9,8 +9,9 @@ import sys
 import sysconfig
 from collections.abc import Iterator
 from itertools import islice
-from types import CodeType, FrameType
+from types import CodeType, FrameType, FunctionType
 
+from coord.process.installed_files import is_installed_file
 from coord.workers import child_protocol
 from coord.workers.child_protocol import sendable
 
@@ -60,14 +61,36 @@ def callers(frame: FrameType | None) -> Iterator[FrameType]:
 
 
 def is_library(frame: FrameType, module: str) -> bool:
-    """Tell whether a frame is of a library, for a job function that is defined in `module`."""
+    """Tell whether a frame is of a library, for a job function that is defined in `module`.
+
+    This knows only Python's own folders. It decides which calls are recorded, so stored journals
+    depend on it. Use `is_installed` for everything else.
+    """
     return _is_library_code(str(frame.f_globals.get("__name__")), frame.f_code.co_filename, module)
 
 
-def is_library_class(cls: type, module: str) -> bool:
-    """Like `is_library`, for a class. One without a source file counts as a library's."""
+def is_installed(frame: FrameType, module: str) -> bool:
+    """Tell whether a frame is of a library, wherever an installer has put that."""
+    defined_in = str(frame.f_globals.get("__name__"))
+    return _is_installed_code(defined_in, frame.f_code.co_filename, module)
+
+
+def is_installed_function(function: FunctionType, module: str) -> bool:
+    """Like `is_installed`, for a function."""
+    return _is_installed_code(str(function.__module__), function.__code__.co_filename, module)
+
+
+def is_installed_class(cls: type, module: str) -> bool:
+    """Like `is_installed`, for a class. One without a source file counts as a library's."""
     file = getattr(sys.modules.get(cls.__module__), "__file__", None) or LIBRARIES[0]
-    return _is_library_code(cls.__module__, file, module)
+    return _is_installed_code(cls.__module__, file, module)
+
+
+def _is_installed_code(defined_in: str, file: str, module: str) -> bool:
+    is_own_package = defined_in.partition(".")[0] == module.partition(".")[0]
+    return _is_library_code(defined_in, file, module) or (
+        not is_own_package and is_installed_file(file)
+    )
 
 
 def _is_library_code(defined_in: str, file: str, module: str) -> bool:

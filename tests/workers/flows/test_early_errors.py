@@ -1,6 +1,7 @@
 """When the body gets a step's error before its six hours have passed, and what follows."""
 
 import asyncio
+from contextlib import contextmanager, suppress
 
 import pytest
 
@@ -110,6 +111,32 @@ def test_an_error_of_the_application_undoes_when_its_retries_have_ended(options,
         if seconds:
             assert shop.after(seconds=seconds - 1) == (State.LATER, [])
         assert shop.after(seconds=2) == (State.DEAD, ["refunded"])
+
+
+@contextmanager
+def or_fallback(flow, shop):
+    try:
+        yield
+    except ConnectionError:
+        flow.step(shop.book, "fallback")
+
+
+def in_a_manager(flow, shop):
+    with or_fallback(flow, shop):
+        flow.step(shop.ship)
+
+
+def in_suppress(flow, shop):
+    with suppress(ConnectionError):
+        return flow.step(shop.ship)
+    return flow.step(shop.book, "fallback")
+
+
+@pytest.mark.parametrize("body", [in_a_manager, in_suppress])
+def test_a_context_manager_gets_the_error_as_early_as_a_clause(body):
+    with Shop(body, has_undo=True) as shop:
+        assert shop.after(seconds=299) == (State.LATER, [])
+        assert shop.after(seconds=2) == (State.DONE, ["fallback"])
 
 
 def through_a_helper(flow, shop):

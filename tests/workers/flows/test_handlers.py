@@ -33,6 +33,40 @@ class Guard:
 def ignoring():
     try: yield
     except ERRORS: pass
+@contextlib.contextmanager
+def or_else(flow, caught=ERRORS):
+    try: yield
+    except caught: flow.step(did, "handled")
+@contextlib.contextmanager
+def nested():
+    with contextlib.nullcontext(), ignoring(): yield
+@contextlib.asynccontextmanager
+async def or_else_async(flow):
+    await asyncio.sleep(0)
+    try: yield
+    except ERRORS: await flow.step(did, "handled")
+@contextlib.contextmanager
+def unlocking(flow):
+    try: yield
+    finally: flow.step(did, "handled")
+@dataclasses.dataclass
+class Fallback:
+    flow: object
+    known = ERRORS
+    def __enter__(self): pass
+    def __exit__(self, kind, error, trace):
+        if isinstance(error, self.known):
+            self.flow.step(did, "handled")
+            return True
+    @contextlib.contextmanager
+    def quietly(self):
+        try: yield
+        except self.known: pass
+class Unlocking(Fallback):
+    def __exit__(self, kind, error, trace): self.flow.step(did, "handled")
+class Swallowing(Fallback):
+    def __exit__(self, kind, error, trace): return True
+def make_manager(): return ignoring()
 async def with_cleanup(flow):
     try: await flow.step(charge)
     finally: await flow.step(did, "handled")
@@ -57,6 +91,27 @@ CAUGHT = {
     "finally within": f"try:\n try: flow.step(charge)\n finally: {HANDLE}\nexcept ERRORS: pass",
     "around a loop": f"try: flow.repeat(round_, 0)\nexcept ERRORS: {HANDLE}",
     "suppress": f"with contextlib.suppress(Declined): flow.step(charge)\n{HANDLE}",
+    "suppress of a tuple": f"with contextlib.suppress(*ERRORS): flow.step(charge)\n{HANDLE}",
+    "suppress of an alias": f"with contextlib.suppress(Alias): flow.step(charge)\n{HANDLE}",
+    "suppress of Exception": f"with contextlib.suppress(Exception): flow.step(charge)\n{HANDLE}",
+    "finally in suppress": (
+        f"with contextlib.suppress(Alias):\n try: flow.step(charge)\n finally: {HANDLE}"
+    ),
+    "stored suppress": f"it = contextlib.suppress(Alias)\nwith it: flow.step(charge)\n{HANDLE}",
+    "generator": f"with ignoring(): flow.step(charge)\n{HANDLE}",
+    "generator with a step": "with or_else(flow): flow.step(charge)",
+    "generator with a class": "with or_else(flow, BUGS): flow.step(buggy)",
+    "generator method": f"it = Fallback(flow)\nwith it.quietly(): flow.step(charge)\n{HANDLE}",
+    "stored generator": "guard = or_else(flow)\nwith guard: flow.step(charge)",
+    "nested generator": f"with nested(): flow.step(charge)\n{HANDLE}",
+    "async generator": "async with or_else_async(flow): await flow.step(charge)",
+    "error of the body in a generator": "with or_else(flow): charge()",
+    "__exit__": "with Fallback(flow): flow.step(charge)",
+    "broad __exit__": f"with Swallowing(flow): flow.step(charge)\n{HANDLE}",
+    "isinstance or raise": (
+        "try: flow.step(charge)\nexcept Exception as error:\n"
+        f" if not isinstance(error, Declined): raise\n {HANDLE}"
+    ),
     "Exception": f"try: flow.step(charge)\nexcept Exception: {HANDLE}",
     "Exception in a constant": f"try: flow.step(charge)\nexcept BROAD: {HANDLE}",
     "bare": f"try: flow.step(charge)\nexcept: {HANDLE}",
@@ -93,6 +148,15 @@ UNCAUGHT = {
     "clause elsewhere": (
         f"try: flow.now()\nexcept ERRORS: pass\ntry: flow.step(charge)\nfinally: {HANDLE}"
     ),
+    "named clause elsewhere": (
+        f"try: flow.now()\nexcept Declined: pass\ntry: flow.step(charge)\nfinally: {HANDLE}"
+    ),
+    "suppress elsewhere": (
+        f"with contextlib.suppress(Declined): flow.now()\ntry: flow.step(charge)\nfinally: {HANDLE}"
+    ),
+    "suppress elsewhere, for the body": (
+        f"try: charge()\nfinally: {HANDLE}\nwith contextlib.suppress(Declined): flow.now()"
+    ),
     "classes used otherwise": f"try: flow.step(charge)\nfinally: ERRORS and {HANDLE}",
     "clause within finally": f"try: charge()\nfinally:\n try: {HANDLE}\n except ERRORS: pass",
 }
@@ -103,8 +167,13 @@ MAYBE_CAUGHT = {
     "except* Exception": f"try: charge()\nexcept* Exception: {HANDLE}",
     "bare with raise": f"try: flow.step(charge)\nexcept: {HANDLE}; raise",
     "computed": f"try: flow.step(charge)\nexcept computed(): {HANDLE}",
-    "suppress": f"with contextlib.suppress(*ERRORS): flow.step(charge)\n{HANDLE}",
-    "context manager": f"with ignoring(): flow.step(charge)\n{HANDLE}",
+    "computed manager": f"with make_manager(): flow.step(charge)\n{HANDLE}",
+    "generator of other classes": "with or_else(flow, OTHERS): flow.step(charge)",
+    "generator that cleans up": "with unlocking(flow): flow.step(charge)",
+    "__exit__ that cleans up": "with Unlocking(flow): flow.step(charge)",
+    "suppress of Exception for a bug": (
+        f"with contextlib.suppress(Exception): flow.step(buggy)\n{HANDLE}"
+    ),
     "wait": f"await asyncio.wait([asyncio.create_task(flow.step(charge))])\nawait {HANDLE}",
     "gathered bug": (
         f"await asyncio.gather(flow.step(buggy), return_exceptions=True)\nawait {HANDLE}"
@@ -143,6 +212,15 @@ def test_a_handler_that_does_not_count_is_explained(releases: Releases, name: st
 def test_the_question_about_a_single_attempt_explains_the_handler_too(releases: Releases) -> None:
     run(releases, CAUGHT["Exception"], attempts=1)
     assert "again`. No `except` clause names Stolen" in releases.suspension
+
+
+def test_a_suppress_before_a_task_lets_no_cleanup_run(releases: Releases) -> None:
+    before = "with contextlib.suppress(Declined): flow.now()"
+    run(
+        releases, f"{before}\ntry: await asyncio.gather(flow.step(charge))\nfinally: await {HANDLE}"
+    )
+    assert releases.suspension.startswith("Stolen at ")
+    assert releases.effects == []
 
 
 def test_a_suspended_job_continues_once_its_error_is_caught(releases: Releases) -> None:
