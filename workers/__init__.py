@@ -113,6 +113,7 @@ lazy from coord.workers.jobs.families.counts import RunProgress
 lazy from coord.workers.jobs.job import Backoff, Job, JobId, JobOutcome
 lazy from coord.workers.jobs.keys import Places
 lazy from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent
+lazy from coord.workers.jobs.operations.cancelled_jobs import CancelledJobs
 lazy from coord.workers.jobs.queries.status import JobStatus
 lazy from coord.workers.jobs.quota import Quota, QuotaView
 lazy from coord.workers.jobs.run_info import Period, RunInfo
@@ -192,6 +193,7 @@ __all__ = [
     "Calendar",
     "Call",
     "Cancelled",
+    "CancelledJobs",
     "CatchUp",
     "CellChange",
     "ChangePlan",

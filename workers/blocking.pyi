@@ -23,6 +23,7 @@ from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.operations import signals
+from coord.workers.jobs.operations.cancelled_jobs import CancelledJobs
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.queries.status import JobStatus
@@ -227,8 +228,8 @@ class JobStore:
         """Start the spawned jobs that a cancellation has stopped, with their original arguments."""
     def cancel_tagged(
         self, tag: str, reason: str = ..., *, now: bool = ..., by: str = ...
-    ) -> dict[JobId, State]:
-        """Cancel the jobs that have exactly this tag, in all queues, as `cancel` does."""
+    ) -> CancelledJobs:
+        """Cancel the jobs that have exactly this tag, in all queues and outboxes, as `cancel` does."""
     def move(
         self,
         job_id: JobId | str,

@@ -29,7 +29,7 @@ NOT_STORED = (
     "flows.suspensions.SuspendedGroup",
     # Only kept in memory.
     "jobs.lifecycle.error_kinds.RetryKinds",
-    "jobs.fields.owners.Spawner", "jobs.operations.shared_spawns",
+    "jobs.fields.owners.Spawner", "jobs.operations.shared_spawns", "jobs.operations.stop_reach",
     "jobs.queries.error_groups", "pipelines.review", "pipelines.items.comparison",
     # Parts of records, which are only read.
     "doctor.celery_backlogs", "pipelines.repair._PauseSettings",

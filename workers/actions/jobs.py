@@ -1,7 +1,15 @@
 """Applies the actions of people to jobs, and plans them for named jobs and for searches."""
 
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from typing import Literal
 
 import msgspec
@@ -29,10 +37,12 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import STARTS_AGAIN
 from coord.workers.jobs.lifecycle.error_kinds import is_retrying, kind_of, last_failure
 from coord.workers.jobs.lifecycle.unanswered import needs_person
-from coord.workers.jobs.operations import last_attempts
+from coord.workers.jobs.operations import last_attempts, stop_reach
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.purge import delete_purged_records, end_each, find_readable
 from coord.workers.jobs.operations.rehearsal import rehearse
+from coord.workers.jobs.operations.stop_reach import Descendants, Reach
+from coord.workers.jobs.operations.tag_cancellation import TagCancellation
 from coord.workers.jobs.queries.descendants import (
     count_if_permitted,
     find_branch,
@@ -117,7 +127,8 @@ class JobAction:
     skips_undos: bool = False
 
     @property
-    def _cause(self) -> str:
+    def cause(self) -> str:
+        """The reason to store for a cancellation."""
         return self.reason or f"by {self.by}"
 
     async def apply(
@@ -138,7 +149,7 @@ class JobAction:
             case "end-retries":
                 await jobs.end_retries(job_id, by=self.by)
             case "cancel":
-                state = await jobs.cancel(job_id, self._cause, now=self.skips_undos, by=self.by)
+                state = await jobs.cancel(job_id, self.cause, now=self.skips_undos, by=self.by)
                 if state not in (State.CANCELLED, State.RUNNING):
                     status = await jobs.find(job_id)
                     if status is not None and find_branch(status) is None:
@@ -162,7 +173,7 @@ class JobAction:
 
         changed_ids = set[JobId]()
         if self.verb == "cancel":
-            results = jobs._cancel_together(ids, self._cause, now=self.skips_undos, by=self.by)
+            results = jobs._cancel_together(ids, self.cause, now=self.skips_undos, by=self.by)
             changed_ids = {job_id async for job_id, _ in results}
         elif self.verb == "delete" and not self.only_dead:
             changed_ids = set(await jobs._delete_together(ids))
@@ -331,7 +342,32 @@ async def plan_for_search(
         rows=[*_build_match_rows(matches), *plan.rows],
         revision=revision,
         targets=targets,
-        details={"count": selection.count},
+    )
+
+
+async def plan_for_tag(
+    action: JobAction, cancellation: TagCancellation, filters: object, revision: int
+) -> Plan:
+    """Plan a cancellation by tag; see `plan_for_search`. Its `prepared` lists durable functions."""
+    job_space = cancellation.selection.job_space
+    targets = (action.verb, filters)
+    if revision:
+        return Plan(revision=revision, targets=targets)
+    revision = (await job_space.client.txn()).revision
+    preview = await cancellation.preview(COUNTED_MAX)
+    selection = _Selection(job_space, action, reach=preview.reach)
+    for status in preview.jobs:
+        selection.add(status)
+    plan = await selection.plan(is_cut=preview.is_cut)
+    if plan.refusal:
+        refusal = f"no unfinished job has the tag {cancellation.selection.tag!r:.200}"
+        plan = evolve(plan, refusal="; ".join(filter(None, (refusal, preview.warning))))
+    return evolve(
+        plan,
+        warnings=[*plan.warnings, *filter(None, [preview.warning])],
+        revision=revision,
+        targets=targets,
+        prepared=selection.durable_ids[:JOURNALS_MAX],
     )
 
 
@@ -457,18 +493,27 @@ def value_text(value: object) -> str:
 
 @define
 class _Selection:
-    """Counts the jobs of a plan by function, and keeps the first ones to examine them."""
+    """Counts the jobs of a plan by function, and keeps the first ones to examine them.
+
+    A cancellation by tag passes its `reach`, and adds only jobs that it changes.
+    """
 
     _job_space: JobSpace
     _action: JobAction
+    reach: Reach | None = None
     count: int = 0
     obstacles: dict[JobId, str] = Factory(dict)
     _first: list[JobStatus] = Factory(list)
+    _ids: set[JobId] = Factory(set)
+    _parents: list[JobStatus] = Factory(list)
     _states: defaultdict[str, Counter[State]] = Factory(lambda: defaultdict(Counter))
 
     def add(self, status: JobStatus) -> None:
         self.count += 1
         self._states[status.name][status.state] += 1
+        self._ids.add(status.id)
+        if find_branch(status):
+            self._parents.append(status)
         if len(self._first) < CHECKED_MAX:
             self._first.append(status)
 
@@ -480,49 +525,97 @@ class _Selection:
     async def plan(self, *, is_cut: bool = False) -> Plan:
         """Examine the first jobs, and describe the action on those that it would change."""
         verb = self._action.verb
-        jobs = await self._drop_unchangeable()
-        reasons = list(self.obstacles.values())
-        if not self.count:
-            refusal = f"there are no jobs that can be {_PARTICIPLE[verb]}"
-            if reasons:
-                refusal = reasons[0]
-            elif verb == "retry":
-                refusal += ": none is dead. A job that is still retrying can be run now instead"
-            if reasons[1:]:
-                refusal = (
-                    f"none of these {len(reasons):,} jobs can be {_PARTICIPLE[verb]}: {refusal}"
-                )
-            return Plan(question=_QUESTIONS[verb].format("jobs"), refusal=refusal)
+        jobs = self._first if self.reach else await self._drop_unchangeable()
+        reach = self.reach or await self._count_descendants()
+        details = {"count": self.count + reach.rows}
+        if verb == "cancel":
+            details |= {
+                "descendants": reach.descendants,
+                "spared": reach.spared,
+                "dead": reach.dead,
+            }
+        if not (details["count"] or reach.dead):
+            question = _QUESTIONS[verb].format("jobs")
+            return Plan(question=question, refusal=self._explain_refusal(), details=details)
         notes = _count_errors(jobs)
-        if self.count == len(jobs) == 1 and not is_cut:
-            (job,) = jobs
-            subject = f"the job {job.name}".strip()
-            rows = [Change(job.name, job.state.label, _STATE_AFTER[verb])]
-            if job.state in ENDED and verb == "cancel":
-                subject = f"the jobs that {job.name} has spawned"
-                rows = [Change("Spawned jobs", "waiting", "stopped")]
-            rows += describe_arguments(job.args or {})
-            if verb == "cancel" and (counts := await count_if_permitted(self._job_space, job)):
-                notes.append(f"Now: {counts}.")
-            if verb == "retry" and (repair := await plan_job_retry(self._job_space, job.id)):
-                notes += repair.lines
+        if self.count == len(jobs) == 1 and not (is_cut or reach.rows):
+            subject, rows, own_notes = await self._describe_one(jobs[0])
+            notes += own_notes
         else:
-            subject = f"{'more than ' if is_cut else ''}{count_text(self.count, 'job')}"
+            subject = self._name_many(reach, is_cut=is_cut)
             rows = self._build_function_rows()
         if self.count > len(jobs):
             notes.append(f"Only the first {CHECKED_MAX:,} jobs were examined.")
         warnings = await self._list_overridden_objections(jobs)
-        if reasons:
+        if reasons := [*self.obstacles.values()]:
             warnings.append(f"{count_text(len(reasons), 'job')} will not be {_PARTICIPLE[verb]}:")
+        effects = [effect async for effect in _EFFECTS[verb](self._job_space, self._action, jobs)]
+        if verb == "cancel":
+            rows += _build_reach_rows(reach)
+            effects += _describe_reach(reach, can_continue=all(map(self._is_root, self._parents)))
+        elif unfinished_count := reach.descendants + reach.spared:
+            # The token covers the effects, so the changing number is a note.
+            effects.append("The jobs that they have started still run. Cancel first to stop those.")
+            notes.append(f"Unfinished: {_count_reached(reach, unfinished_count, 'descendant')}.")
         return Plan(
             question=_QUESTIONS[verb].format(subject),
             rows=rows,
-            effects=[
-                effect async for effect in _EFFECTS[verb](self._job_space, self._action, jobs)
-            ],
+            effects=effects,
             warnings=[*warnings, *reasons[:3]],
             notes=notes,
+            details=details,
         )
+
+    def _explain_refusal(self) -> str:
+        verb = self._action.verb
+        reasons = [*self.obstacles.values()]
+        if reasons[1:]:
+            return f"none of these {len(reasons):,} jobs can be {_PARTICIPLE[verb]}: {reasons[0]}"
+        if reasons:
+            return reasons[0]
+        refusal = f"there are no jobs that can be {_PARTICIPLE[verb]}"
+        if verb == "retry":
+            refusal += ": none is dead. A job that is still retrying can be run now instead"
+        return refusal
+
+    async def _describe_one(self, job: JobStatus) -> tuple[str, list[Change], list[str]]:
+        """Return the subject of the question, the rows and the notes for a single job."""
+        verb = self._action.verb
+        subject = f"the job {job.name}".strip()
+        rows = [Change(job.name, job.state.label, _STATE_AFTER[verb])]
+        notes: list[str] = []
+        if job.state in ENDED and verb == "cancel":
+            subject = f"the jobs that {job.name} has spawned"
+            rows = []
+        if verb == "cancel" and (counts := await count_if_permitted(self._job_space, job)):
+            notes.append(f"Now: {counts}.")
+        if verb == "retry" and (repair := await plan_job_retry(self._job_space, job.id)):
+            notes += repair.lines
+        return subject, [*rows, *describe_arguments(job.args or {})], notes
+
+    def _name_many(self, reach: Reach, *, is_cut: bool) -> str:
+        """Return the subject of the question for several jobs."""
+        if not (count := self.count + reach.rows):
+            return f"the retries of {count_text(reach.dead, 'dead job')}"
+        subject = f"{'more than ' if is_cut else ''}{count_text(count, 'job')}"
+        if self._action.verb == "cancel" and reach.descendants:
+            subject += f" and {_count_reached(reach, reach.descendants, 'descendant')}"
+        return subject
+
+    async def _count_descendants(self) -> Reach:
+        if self._action.verb not in ("cancel", "delete"):
+            return Reach()
+        parents = [status for status in self._parents if status.id not in self.obstacles]
+        descendants = Descendants(self._job_space, parents, now=self._action.skips_undos)
+        return await descendants.count(
+            lambda job: job.id in self._ids, limit=stop_reach.COUNTED_MAX
+        )
+
+    def _is_root(self, status: JobStatus) -> bool:
+        """Tell whether a job is stored and has begun its family, so that it offers to continue."""
+        branch = find_branch(status)
+        is_stored = status.kv.key.startswith(self._job_space.places.queues)
+        return is_stored and branch is not None and not branch.ancestors
 
     async def _drop_unchangeable(self) -> list[JobStatus]:
         """Record the obstacles of the first jobs, and return the jobs that have none."""
@@ -556,6 +649,34 @@ class _Selection:
             for name, states in (*groups[:LINES_MAX], ("other", others))
             if states.total()
         ]
+
+
+def _count_reached(reach: Reach, count: int, noun: str) -> str:
+    return f"{'at least ' if reach.is_partial else ''}{count_text(count, noun)}"
+
+
+def _build_reach_rows(reach: Reach) -> Iterator[Change]:
+    if reach.rows:
+        yield Change(count_text(reach.rows, "job"), "in the outbox", "cancelled")
+    if reach.descendants:
+        yield Change(_count_reached(reach, reach.descendants, "descendant"), "waiting", "stopped")
+    if reach.dead:
+        yield Change(count_text(reach.dead, "dead job"), "dead", "excluded from retries")
+    if reach.spared:
+        yield Change(_count_reached(reach, reach.spared, "spared job"), "waiting", "still runs")
+
+
+def _describe_reach(reach: Reach, *, can_continue: bool) -> Iterator[str]:
+    if reach.descendants:
+        later = " You can continue those later." if can_continue and not reach.permanent else ""
+        yield f"The jobs that they have started are stopped too.{later}"
+    if reach.spared:
+        yield (
+            "A job is spared if another caller has joined it through its unique key, or if a "
+            "durable function leaves it running. To stop such a job, cancel it by its ID."
+        )
+    if reach.dead:
+        yield "Dead jobs stay dead, and only a forced retry runs them again."
 
 
 def _count_errors(jobs: Iterable[JobStatus]) -> list[str]:
@@ -631,8 +752,6 @@ async def _describe_cancellation(
         "Waiting jobs will not run. Running jobs are asked to stop, but may already have had side "
         "effects."
     )
-    if any(map(find_branch, jobs)):
-        yield "The jobs that they have spawned are stopped too. You can continue those later."
     if not (durable_jobs := _list_durable(jobs)):
         return
     if action.skips_undos:

@@ -47,6 +47,7 @@ class BulkAction(msgspec.Struct):
         done: how many jobs were changed so far.
         refused: how many were not; `refusal` is the first reason.
         warning: the first warning, if any.
+        descendants, spared, dead: the further counts of a cancellation.
         updated_unix_ms: when it last reported its progress.
         ended_unix_ms: when it ended; 0 while it runs.
         error: why it ended before its last job; "" if it did not.
@@ -61,6 +62,9 @@ class BulkAction(msgspec.Struct):
     updated_unix_ms: int = 0
     ended_unix_ms: int = 0
     error: str = ""
+    descendants: int = 0
+    spared: int = 0
+    dead: int = 0
 
     @property
     def kept_ms(self) -> int:
@@ -70,6 +74,9 @@ class BulkAction(msgspec.Struct):
     def add(self, page: Any) -> None:
         """Count the `ChangedJobs` of one page."""
         self.done += page.done
+        self.descendants += page.descendants
+        self.spared += page.spared
+        self.dead += page.dead
         self.refused += len(page.refused)
         self.refusal = self.refusal or next((job.error for job in page.refused), "")
         self.warning = self.warning or next(iter(page.warnings), "")

@@ -64,7 +64,8 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         until_revision: it has not changed since this revision, such as that of a count; 0 for all.
         argument: for each NAME=VALUE, an argument or a field within one has this name and this
             whole value, ignoring case. A final * in VALUE stands for any text.
-        search: a search as typed in the console, with text and NAME=VALUE conditions.
+        search: a search as typed in the console, with text and NAME=VALUE conditions. A search
+            that is exactly the tag of a job means the same as `tag`.
     """
 
     queue: tuple[str, ...] = ()
@@ -156,8 +157,13 @@ class _Condition:
 class JobFilter:
     """A parsed `Match`. Lists, counts and bulk actions all use it, so they find the same jobs."""
 
-    def __init__(self, match: Match, defaults: Defaults = lambda _: {}) -> None:
+    def __init__(
+        self, match: Match, defaults: Defaults = lambda _: {}, *, is_typed_tag: bool = False
+    ) -> None:
+        if is_typed_tag:
+            match = msgspec.structs.replace(match, tag=match.search, search="")
         self.match = match
+        self._is_typed_tag = is_typed_tag
         self._defaults = cache(defaults)
         self._text = _fold(match.text) or match.text
         self._arguments = [
@@ -207,6 +213,11 @@ class JobFilter:
     @property
     def reading(self) -> str:
         """How `search` was understood, as a sentence; "" without one."""
+        if self._is_typed_tag:
+            tag = self.match.tag
+            return (
+                f"Matches if the job has the tag “{tag}”. Put it in quotes to search for the text."
+            )
         clauses = [condition.words for condition in self._conditions]
         clauses += (f"the job contains the text “{phrase}”" for phrase in self._phrases)
         places = "an error or an argument" if self._phrases else "an error"

@@ -33,7 +33,8 @@ async def split_dead_jobs(job_space: JobSpace, facts: Facts) -> Facts:
 async def _split_queue(job_space: JobSpace, queue: QueueFacts) -> QueueFacts:
     groups = defaultdict[str, list[ErrorGroup]](list)
     for group in await read_dead_groups(job_space, queue.view.name):
-        groups[group.name].append(group)
+        if not group.is_stopped:
+            groups[group.name].append(group)
     # The dead jobs of early releases are in no group.
     names = sorted({*groups, *(status.name for status in queue.dead)})
     parts = {}

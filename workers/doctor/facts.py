@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from itertools import chain
+from itertools import chain, filterfalse
 
 from attrs import evolve, field, frozen
 
@@ -51,7 +51,7 @@ from coord.workers.jobs.lifecycle.transitions import due_unix_ms
 from coord.workers.jobs.queries.error_groups import ErrorGroup, find_last_dead
 from coord.workers.jobs.queries.lookup import find, status_from_key
 from coord.workers.jobs.queries.queues import QueueView
-from coord.workers.jobs.queries.status import JobStatus, why_in_short
+from coord.workers.jobs.queries.status import JobStatus, is_stopped, why_in_short
 from coord.workers.jobs.quota import QuotaView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -408,8 +408,9 @@ async def _read_queue_facts(
 ) -> tuple[QueueFacts, ...]:
     workers = [worker for worker in overview.workers if not worker.ending]
     error_groups = defaultdict[str, list[ErrorGroup]](list)
+    stopped_groups = defaultdict[str, list[ErrorGroup]](list)
     for group in overview.errors:
-        error_groups[group.queue].append(group)
+        (stopped_groups if group.is_stopped else error_groups)[group.queue].append(group)
 
     def build_facts(view: QueueView) -> QueueFacts:
         served_by = tuple(worker.name for worker in workers if worker.runs(view.name))
@@ -420,7 +421,13 @@ async def _read_queue_facts(
 
     async def read_with_dead_jobs(view: QueueView) -> QueueFacts:
         first_page = page = await store.list(view.name, State.DEAD, DEAD_LOOKED_AT)
-        is_repaired = view.counts[State.DEAD] <= REPAIRED_MAX
+        blocked_keys = await read_blocked_keys(store.job_space, first_page.jobs)
+        # The dead jobs of a cancelled tag are no problem, unless other jobs wait behind them.
+        blockers = [key.dead_job for key in blocked_keys if is_stopped(key.dead_job)]
+        stopped_count = sum(it.dead for it in stopped_groups[view.name]) - len(blockers)
+        dead_count = max(view.counts[State.DEAD] - stopped_count, 0)
+        view = evolve(view, counts={**view.counts, State.DEAD: dead_count})
+        is_repaired = dead_count <= REPAIRED_MAX and not blockers
         while is_repaired:
             is_repaired = await are_repaired(store.job_space, page.jobs)
             if not is_repaired or not page.after:
@@ -429,10 +436,10 @@ async def _read_queue_facts(
         risk = "" if is_repaired else await replay_risk(store, view.name)
         queue = evolve(
             build_facts(view),
-            dead=first_page.jobs,
+            dead=(*filterfalse(is_stopped, first_page.jobs), *blockers),
             is_repaired=is_repaired,
             replay_risk=risk,
-            blocked_keys=await read_blocked_keys(store.job_space, first_page.jobs),
+            blocked_keys=blocked_keys,
         )
         return await _add_last_dead(store.job_space, queue, error_groups[view.name])
 

@@ -365,7 +365,9 @@ def _check_dead_jobs(
         text = f"jobs failed because workers have no function named {', '.join(missing_functions)}"
         text += ": start workers with the application that declares it"
         yield evolve(error(about, text), reason=text).named("dead", *extent)
-    shown_groups = [group for group in groups if group.dead][:CAUSES_LISTED]
+    shown_groups = [group for group in groups if group.dead and not group.is_stopped][
+        :CAUSES_LISTED
+    ]
     lines = [_describe_dead_group(group) for group in shown_groups]
     if (other_count := dead_count - sum(group.dead for group in shown_groups)) > 0:
         lines.append(

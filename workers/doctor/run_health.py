@@ -34,7 +34,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.restarts import are_replaced
-from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.queries.status import JobStatus, is_stopped
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.values import SCHEDULES_MAX
@@ -339,7 +339,8 @@ async def _read_failed_pipelines(job_space: JobSpace) -> tuple[tuple[str, Run], 
 
 
 async def are_repaired(job_space: JobSpace, dead: Sequence[JobStatus]) -> bool:
-    """Tell whether all the dead jobs were superseded, replaced, abandoned or redone."""
+    """Tell whether all the dead jobs were stopped, superseded, replaced, abandoned or redone."""
+    dead = [status for status in dead if not is_stopped(status)]
     protected = [status for status in dead if status.job and status.job.latest_wins]
     superseded = {status.id for status in await superseded_among(job_space, protected)}
     dead = [status for status in dead if status.id not in superseded]

@@ -4,6 +4,7 @@ import functools
 import inspect
 import os
 import sys
+import warnings
 from collections.abc import Callable, Coroutine
 from types import CodeType
 from typing import (
@@ -167,7 +168,22 @@ class JobType[**P, R]:
         self._check_queue(options.queue)
         if "limits" in changes and (warn := getattr(self._app, "_warn_of_limits", None)):
             warn(self.name, options.limits)
+        if "tags" in changes:
+            self._warn_of_dropped_tags(options.tags)
         return self._with_options(options)
+
+    def _warn_of_dropped_tags(self, tags: tuple[str, ...]) -> None:
+        """Warn in the line that calls `options`. An empty list removes the tags on purpose."""
+        for declared in self._declared.tags if tags else ():
+            start, is_template, _ = declared.partition("{")
+            is_filled_in = is_template and start and any(tag.startswith(start) for tag in tags)
+            if declared in self.default_options.tags and not (declared in tags or is_filled_in):
+                warnings.warn(
+                    f"job {self.name}: these tags replace the declared tag {declared!r}, so a "
+                    f"cancellation by that tag misses the job; add {declared!r} to them, or call "
+                    "options(tags=[]) first",
+                    stacklevel=3,
+                )
 
     def _with_options(self, options: JobOptions) -> JobType[P, R]:
         changed: JobType[P, R] = JobType(

@@ -9,7 +9,7 @@ key: with `WhenTaken.KEEP`, the second call returns the id of the first job.
 import builtins
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from functools import cache, partial
 
 from coord.aliases import Duration, refuses_bare_ms, to_ms, to_seconds
@@ -35,19 +35,22 @@ from coord.workers.jobs.operations import (
     wakeup,
 )
 from coord.workers.jobs.operations.bulk_cancel import delete_waiting
+from coord.workers.jobs.operations.cancelled_jobs import CancelledJobs
 from coord.workers.jobs.operations.ids import is_row_id, parse_job_id, resolved
 from coord.workers.jobs.operations.joint_cancellation import cancel_together
-from coord.workers.jobs.operations.tag_cancellation import iter_tagged_pages
 from coord.workers.jobs.queries import descendants, listing, lookup, queues, waits
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.queries.status import JobStatus
-from coord.workers.jobs.queries.tagged import check_tag, every_tagged
+from coord.workers.jobs.queries.tagged import every_tagged
 from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
 from coord.workers.jobs.queries.waits import IndexedOutcome, SharedWaits, collect
 from coord.workers.jobs.states import State, parse_state
 lazy from coord.workers.jobs.operations import last_attempts, row_cancellation
+lazy from coord.workers.jobs.operations.tag_cancellation import TagCancellation
 lazy from coord.workers.recovery import retry
+
+log = logging.getLogger("coord.workers")
 
 LIST_JOBS = 100
 ALONE_MAX = 16  # up to this many waits per queue have their own watch; more share watches
@@ -313,43 +316,35 @@ class JobStore:
     async def _record_deletion(self, job_id: JobId) -> None:
         """Add the same record to the activity log as `delete` does."""
 
-    @recorded("tag", "cancel", is_rare=True)
     async def cancel_tagged(
         self, tag: str, reason: str = "", *, now: bool = False, by: str = ""
-    ) -> dict[JobId, State]:
-        """Cancel the jobs that have exactly this tag, in all queues, as `cancel` does.
+    ) -> CancelledJobs:
+        """Cancel the jobs that have exactly this tag, in all queues and outboxes, as `cancel` does.
 
-        This also stops the jobs that they have started, even if a tagged job has finished, as long
-        as its result is stored. Jobs that are enqueued during or after the call may still run.
-        After an error, some jobs may be cancelled already, and you can repeat the call. It skips
-        the jobs with which a tagged function handles its cancellation, unless you pass `now`.
+        This also stops the jobs that they have started, even if a tagged job is no longer stored.
+        Dead jobs stay dead, and can then be retried only with `force`. Jobs that are enqueued
+        during or after the call may still run. It spares the jobs with which a tagged function
+        handles its cancellation, unless you pass `now`.
 
-        An application's store also cancels the jobs that wait in its outboxes. It logs a warning
-        for each outbox that it cannot read.
+        After an error, some jobs may be cancelled already, and you can repeat the call.
 
         Returns:
-            For each job that had anything to stop, what `cancel` returns.
+            For each job that had anything to stop, what `cancel` returns. The result also counts
+            the stopped descendants and the spared jobs. Its warnings are logged.
 
         Raises:
             Misuse: the tag is empty.
         """
-        job_space = self.job_space
-        check_tag(tag)
-        rows = await row_cancellation.cancel_tagged_rows(job_space, tag, reason)
-        if rows.warning:
-            logging.getLogger("coord.workers").warning("cancelling %r: %s", tag, rows.warning)
-        states = dict.fromkeys(rows.ids, State.CANCELLED)
+        result = await self._cancel_tagged(tag, reason, now=now, by=by)
+        for warning in result.warnings:
+            log.warning("cancelling %r: %s", tag, warning)
+        return result
 
-        async def cancel_if_known(job_id: JobId) -> None:
-            with suppress(UnknownJob):
-                states[job_id] = await cancellation.cancel(job_space, job_id, reason, now, by)
-
-        async for job_ids in iter_tagged_pages(job_space, tag, skips_undos=now):
-            results = cancel_together(job_space, job_ids, reason, now=now, by=by)
-            states |= {job_id: state async for job_id, state in results}
-            remaining_ids = [job_id for job_id in job_ids if job_id not in states]
-            await purge.end_each(job_space, remaining_ids, cancel_if_known)
-        return states
+    @recorded("tag", "cancel", is_rare=True)
+    async def _cancel_tagged(self, tag: str, reason: str, *, now: bool, by: str) -> CancelledJobs:
+        """Do `cancel_tagged` for a caller that shows the warnings itself."""
+        by_tag = TagCancellation.of_tag(self.job_space, tag, now=now)
+        return await by_tag.cancel_all(reason, by)
 
     @recorded("job")
     async def move(
@@ -497,9 +492,9 @@ class JobStore:
         scheduled run was moved, run again or marked as done. Without `force`, it keeps its expiry
         time, unless it is durable.
 
-        A child job needs `force` if its parent or stage has since restarted. For a job in a
-        pipeline stage, this call repairs the pipeline, with the same warnings as
-        `PipelineStore.retry`.
+        A child job needs `force` if its parent or stage has since restarted, and any job needs it
+        after `cancel_tagged`. For a job in a pipeline stage, this call repairs the pipeline, with
+        the same warnings as `PipelineStore.retry`.
 
         Raises:
             UnknownJob: the job does not exist, or its result has expired.

@@ -30,7 +30,8 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.jobs.operations.purge import find_readable
-from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.queries.lookup import find_surely
+from coord.workers.jobs.queries.status import JobStatus, is_stopped
 from coord.workers.jobs.states import State
 from coord.workers.recovery.restore import build_requeue_txn
 from coord.workers.recovery.retry import replay
@@ -96,7 +97,9 @@ async def _select_failed(
 
 async def _replay(job_space: JobSpace, request: KeyValue, entry: KeyValue) -> None:
     with suppress(NotReplayable, UnknownJob):  # it was purged or superseded, and remains failed
-        await replay(job_space, job_id_in(entry), force=True, resumed_revision=request.mod_revision)
+        status = await find_surely(job_space, job_id_in(entry))
+        if not is_stopped(status):
+            await replay(job_space, status.id, force=True, resumed_revision=request.mod_revision)
 
 
 async def _restore(

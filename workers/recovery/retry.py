@@ -99,7 +99,8 @@ async def _read_retry_guards(job_space: JobSpace, job_status: JobStatus) -> list
     Raises:
         NotReplayable: they do not allow it now.
     """
-    if job_status.job is None or not (job_status.job.origins or RUN in job_status.job.headers):
+    job = job_status.job
+    if job is None or not (job._is_stopped or job.origins or RUN in job.headers):
         return []
     reason, guards = await find_retry_objection(job_space, job_status)
     if reason:

@@ -12,6 +12,7 @@ older_failures  deletes what 0.13.0 has stored about failing jobs
 last_attempts  the chore that ends the retries of running jobs on request
 fan_outs       the chore that enqueues large numbers of spawned jobs
 families       the chore that cleans up and repairs the indexes of families
+tagged_parents  deletes the records of tagged jobs without descendants; a part of `families`
 sending_runs   the chore that stores the state of runs that have spawned jobs
 corrected_runs  completes a run whose correction has succeeded; a part of `sending_runs`
 family_stops   the chore that cancels the jobs to which a stop applies

@@ -2,13 +2,15 @@
 
 It merges the `Added` records of a family in which many jobs start others. It deletes the index, and
 with it the jobs that a stop has kept, when the root is forgotten and no member waits. A run is
-forgotten when it leaves its schedule's history, and any other root when its result expires.
+forgotten when it leaves its schedule's history, and any other root when its result expires. Outside
+a run, a dead member keeps its entry while it exists, so that a cancellation by tag can find it.
 """
 
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
+from itertools import compress
 
 import msgspec
 
@@ -32,12 +34,14 @@ from coord.workers.jobs.families.index import (
 )
 from coord.workers.jobs.families.membership import CHILDREN, is_run_key, parse_run_key, root_of
 from coord.workers.jobs.job import DAY_MS
+from coord.workers.jobs.lifecycle.tagged_parents import tagged_parents_prefix
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, unchanged_since
 from coord.workers.jobs.operations.fan_outs import build_finish_ops
 from coord.workers.jobs.operations.purge import find_readable
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.steward.chore import Tenure, commit_txns
+from coord.workers.steward.tagged_parents import delete_unneeded_records
 
 PAGE_KEYS = 1_000
 REPAIRED_KEYS = 128
@@ -61,7 +65,11 @@ class FamilyChore:
 
     async def run(self, tenure: Tenure) -> None:
         """Do the work until cancelled."""
-        await first_of(self._clean_up_all(tenure), self._follow_additions(tenure))
+        await first_of(
+            self._clean_up_all(tenure),
+            self._follow_additions(tenure),
+            self._follow_tagged_parents(tenure),
+        )
 
     async def _clean_up_all(self, tenure: Tenure) -> None:
         keys = FamilyKeys(tenure.places)
@@ -76,6 +84,7 @@ class FamilyChore:
                     forgotten = await _select_forgotten(tenure, families)
                     await _forget(tenure, forgotten)
                     kept += len(families) - len(forgotten)
+            kept += await delete_unneeded_records(tenure)
             self._new_families_left = max(kept, NEW_FAMILIES_MIN)
             self._is_due.clear()
             await until_set(self._is_due, self._timer, self._timer.now_unix_ms() + DAY_MS)
@@ -101,7 +110,16 @@ class FamilyChore:
     async def _note_new_family(self, tenure: Tenure, family: str) -> None:
         if is_run_key(family):
             await _forget_old_runs(tenure, parse_run_key(family)[0])
-        self._new_families_left -= 1
+        self._count_towards_cleanup(1)
+
+    async def _follow_tagged_parents(self, tenure: Tenure) -> None:
+        prefix = tagged_parents_prefix(tenure.places)
+        async with tenure.client.watch(prefix, prefix=True, no_delete=True) as watch:
+            while True:
+                self._count_towards_cleanup(len((await next_batch(watch)).events))
+
+    def _count_towards_cleanup(self, count: int) -> None:
+        self._new_families_left -= count
         if self._new_families_left <= 0:
             self._is_due.set()
 
@@ -172,6 +190,7 @@ def _run_prefix(tenure: Tenure, family: str) -> bytes:
 async def _forget(tenure: Tenure, families: Sequence[str]) -> None:
     """Delete the stopped fan-outs of some families, and then their indexes and stops."""
     keys = FamilyKeys(tenure.places)
+    await _delete_entries_of_purged_jobs(tenure, [*filter(root_of, families)])
     reads = [ops.get(keys.fan_outs(family), prefix=True) for family in families]
     replies = await read_each(tenure.client, reads)
     for family, reply in zip(families, replies, strict=True):
@@ -188,6 +207,22 @@ async def _forget(tenure: Tenure, families: Sequence[str]) -> None:
     await commit_txns(tenure, trims)
     # A slow chain may never add MERGED_RECORDS records within the term of one steward.
     await with_each(alive, partial(_merge_additions, tenure))
+
+
+async def _delete_entries_of_purged_jobs(tenure: Tenure, families: Sequence[str]) -> None:
+    prefixes = [FamilyKeys(tenure.places).entries(family, "dead") for family in families]
+    probes = [ops.get(prefix, prefix=True, count_only=True) for prefix in prefixes]
+    counts = (reply.count for reply in await read_each(tenure.client, probes))
+    for prefix in compress(prefixes, counts):
+        async for page in Pages(tenure.client, prefix, limit=REPAIRED_KEYS):
+            statuses = find_readable(tenure.job_space, map(job_id_in, page.kvs))
+            dead_ids = {status.id async for status in statuses if status.state is State.DEAD}
+            deletions = [
+                PendingTxn((ops.modified(kv.key, "==", kv.mod_revision),), (ops.delete(kv.key),))
+                for kv in page.kvs
+                if job_id_in(kv) not in dead_ids
+            ]
+            await commit_txns(tenure, deletions)
 
 
 async def _delete_stopped_fan_outs(tenure: Tenure, family: str, kvs: Sequence[KeyValue]) -> None:
@@ -216,6 +251,7 @@ def _build_forget_txn(tenure: Tenure, family: str, revision: int) -> PendingTxn:
         keys.entries(CHILDREN + family, "open"),  # which may spawn, and must obey a stop then
         keys.fan_outs(family),
         keys.resumes(family),
+        *([keys.entries(family, "dead")] if root_of(family) else []),
     )
     conditions = (
         *_require_forgotten(tenure, family),
@@ -227,7 +263,8 @@ def _build_forget_txn(tenure: Tenure, family: str, revision: int) -> PendingTxn:
 
 
 def _build_trim_ops(keys: FamilyKeys, family: str) -> tuple[TxnOp, ...]:
-    deletions = [ops.delete(keys.entries(family, kind), prefix=True) for kind in ENDED_KINDS]
+    kinds = [kind for kind in ENDED_KINDS if kind != "dead"]
+    deletions = [ops.delete(keys.entries(family, kind), prefix=True) for kind in kinds]
     return (ops.txn([ops.missing(keys.resumes(family), prefix=True)], deletions),)
 
 

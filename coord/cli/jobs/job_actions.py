@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 import click
+from attrs import evolve
 
 from coord.cli.jobs.parts.confirmation import (
     FAILED_JOBS,
@@ -11,24 +12,28 @@ from coord.cli.jobs.parts.confirmation import (
     YES,
     announce,
     confirm_for_jobs,
+    confirm_plan,
     confirm_restarts,
+    return_plan,
 )
 from coord.cli.jobs.parts.job_store import JOB_ID, JOB_OR_ROW_ID, with_job_store
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_result, write_out
 from coord.errors import Refused
-from coord.workers.jobs.errors import UnknownJob
+from coord.workers.actions.plan import Plan
 from coord.workers.jobs.families.stops import select_kind
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.ids import is_row_id, resolved
-from coord.workers.jobs.operations.purge import end_each
-from coord.workers.jobs.operations.row_cancellation import cancel_tagged_rows
-from coord.workers.jobs.operations.tag_cancellation import iter_tagged_pages
+from coord.workers.jobs.operations.purge import end_each, find_readable
+from coord.workers.jobs.operations.stop_reach import cancel_and_count
+from coord.workers.jobs.operations.tag_cancellation import TagCancellation
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.job_repair import plan_job_retry
+lazy from coord.workers.actions.approvals import with_job_approvals
+lazy from coord.workers.actions.jobs import JobAction, plan_for_tag
 
 
 @click.command(name="cancel")
@@ -59,7 +64,7 @@ async def cancel(
 
     Prints each ID and its state: cancelled, running (the worker was asked to stop it), or the final
     state of a job that had already ended. A durable function runs its undos before it ends, unless
-    you pass --now.
+    you pass --now. The numbers of stopped descendants and spared jobs go to standard error.
 
     \b
     Example:
@@ -70,43 +75,74 @@ async def cancel(
     if sum(map(bool, (job_ids, queue, tag is not None))) != 1:
         raise click.UsageError("pass job IDs, or use --all-of QUEUE or --tag TAG")
 
-    async def cancel_one(job_id: JobId) -> None:
-        try:
-            _print_state(job_id, await store.cancel(job_id, reason, now=now), form)
-        except UnknownJob:
-            if tag is None:
-                raise
-
-    pages = [[job_id for job_id in job_ids if isinstance(job_id, JobId)]]
+    if tag is not None:
+        await _cancel_tag(store, form, tag, reason, now=now, yes=yes)
+        return
     for row_id in filter(is_row_id, job_ids):
         state = await store.cancel(row_id, reason, now=now)
         _print_state(await resolved(store.job_space, row_id), state, form)
-    if tag is not None:
-        pages = [page async for page in iter_tagged_pages(store.job_space, tag, skips_undos=now)]
-    elif queue:
+    ids = [job_id for job_id in job_ids if isinstance(job_id, JobId)]
+    if queue:
         states = (State.RUNNING, *WAITING)
-        pages = [[status.id for state in states async for status in store.every(queue, state)]]
-    if not job_ids:
-        wanted = [*page for page in pages]
-        await confirm_for_jobs(store.job_space, wanted, yes, "cancel", skips_undos=now)
-    if tag is not None:
-        await _cancel_rows(store, tag, reason, form)
-        # A relay may have enqueued more jobs since the question.
-        pages = [page async for page in iter_tagged_pages(store.job_space, tag, skips_undos=now)]
-    for page in pages:
-        remaining_ids = dict.fromkeys(page)
-        async for job_id, state in store._cancel_together(page, reason, now=now):
+        statuses = [status for state in states async for status in store.every(queue, state)]
+        if not statuses:
+            await _report_empty_queue(store, queue)
+            return
+        ids = [status.id for status in statuses]
+        await confirm_for_jobs(store.job_space, ids, yes, "cancel", skips_undos=now)
+    else:
+        statuses = [status async for status in find_readable(store.job_space, set(ids))]
+
+    async def cancel_one(job_id: JobId) -> None:
+        _print_state(job_id, await store.cancel(job_id, reason, now=now), form)
+
+    async def cancel_all() -> None:
+        remaining_ids = dict.fromkeys(ids)
+        async for job_id, state in store._cancel_together(ids, reason, now=now):
             del remaining_ids[job_id]
             _print_state(job_id, state, form)
         await end_each(store.job_space, [*remaining_ids], cancel_one)
 
+    _, reach = await cancel_and_count(store.job_space, statuses, cancel_all, now=now)
+    _announce_counts(reach.descendants, reach.spared, 0, is_partial=reach.is_partial)
 
-async def _cancel_rows(store: JobStore, tag: str, reason: str, form: Format) -> None:
-    rows = await cancel_tagged_rows(store.job_space, tag, reason)
-    for job_id in rows.ids:
-        _print_state(job_id, State.CANCELLED, form)
-    if rows.warning:
-        click.echo(f"coord: {rows.warning}", err=True)
+
+async def _cancel_tag(
+    store: JobStore, form: Format, tag: str, reason: str, *, now: bool, yes: bool
+) -> None:
+    job_space = store.job_space
+    cancellation = TagCancellation.of_tag(job_space, tag, now=now)
+
+    async def make_plan(_: int) -> Plan:
+        plan = await plan_for_tag(JobAction("cancel", skips_undos=now), cancellation, tag, 0)
+        plan = evolve(plan, revision=0, only_stops=True)
+        return await with_job_approvals(job_space, plan, plan.prepared)
+
+    if not yes:
+        await confirm_plan(job_space, make_plan, return_plan, yes)
+    result = await store._cancel_tagged(tag, reason, now=now, by="")
+    for job_id, state in result.items():
+        _print_state(job_id, state, form)
+    _announce_counts(result.descendants, result.spared, result.dead)
+    if not (result or result.dead):
+        announce([f"No unfinished job has the tag {tag!r}."])
+    announce(f"coord: {warning}" for warning in result.warnings)
+
+
+async def _report_empty_queue(store: JobStore, queue: str) -> None:
+    if queue not in await store.queues():
+        raise Refused(f"there is no queue named {queue!r}; `coord queue list` shows all queues")
+    announce([f"The queue {queue} has no unfinished jobs."])
+
+
+def _announce_counts(descendants: int, spared: int, dead: int, *, is_partial: bool = False) -> None:
+    counts = {
+        "Descendants stopped": descendants,
+        "Dead jobs excluded from retries": dead,
+        "Jobs spared, which can still run": spared,
+    }
+    at_least = "at least " if is_partial else ""
+    announce(f"{label}: {at_least}{count:,}" for label, count in counts.items() if count)
 
 
 @click.command(name="continue")

@@ -177,9 +177,10 @@ def test_a_tag_is_cancelled_although_its_jobs_have_progressed(
     page = browser.post(path, match={"tag": "acme"})
     done = page["done"]
     if page["after"]:
-        done += browser.post(path, match={"tag": "acme"}, after=page["after"])["done"]
-    assert done == (1 if is_approved else 2)
-    assert browser.get("/api/v1/bulk/jobs/count?queue=mail&state=ready")["count"] == 1
+        page = browser.post(path, match={"tag": "acme"}, after=page["after"])
+        done += page["done"]
+    assert (done, page.get("spared", 0)) == ((2, 1) if is_approved else (3, 0))
+    assert browser.get("/api/v1/bulk/jobs/count?queue=mail&state=ready")["count"] == 0
 
 
 def test_errors_say_what_is_wrong(browser: Browser) -> None:

@@ -93,7 +93,8 @@ def test_declared_tags_are_filled_in_and_those_of_a_call_are_literal() -> None:
     with Kit(app):
         assert parse.enqueue("a/{b}").status().tags == ("customer:a/{b}", "plain")
         assert parse.options(priority=9).enqueue("acme").status().tags[0] == "customer:acme"
-        assert parse.options(tags=["{user}"]).enqueue("acme").status().tags == ("{user}",)
+        untagged = parse.options(tags=[])
+        assert untagged.options(tags=["{user}"]).enqueue("acme").status().tags == ("{user}",)
         with pytest.raises(Misuse, match="non-empty"):
             app.jobs.cancel_tagged("")
 

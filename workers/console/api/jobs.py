@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
+from functools import partial
 from typing import Annotated, Any, Literal, NotRequired, cast, get_args
 
 import msgspec
@@ -14,18 +15,21 @@ from coord.errors import CoordError, Misuse
 from coord.recipes.parts.paging import read_keys
 from coord.workers.actions.jobs import (
     APPLIES,
+    COUNTED_MAX,
     Action,
     JobAction,
+    count_text,
     find_wake_obstacle,
     plan_continue,
     plan_for_ids,
     plan_for_search,
+    plan_for_tag,
 )
 from coord.workers.actions.plan import Change, Plan
 from coord.workers.child_protocol import SNOOZE_LOG_CHARS_MAX
 from coord.workers.console.api.flows import read_journal_json
 from coord.workers.console.api.job_results import Id, JobState
-from coord.workers.console.api.tag_cancellation import was_counted
+from coord.workers.console.api.tag_cancellation import prepare_cancellation, select_by_tag
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.match import JobFilter, Match
 from coord.workers.console.operation import After, Body, Done, JsonObject, Operation, operation
@@ -55,9 +59,12 @@ from coord.workers.jobs.log_text import CUT
 from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.operations import last_attempts
 from coord.workers.jobs.operations.cancellation import WAITING
+from coord.workers.jobs.operations.cancelled_jobs import CancelledJobs
 from coord.workers.jobs.operations.ids import resolved
-from coord.workers.jobs.operations.purge import CHUNK_JOBS, must_end_newest_first
+from coord.workers.jobs.operations.purge import CHUNK_JOBS, find_readable, must_end_newest_first
+from coord.workers.jobs.operations.stop_reach import cancel_and_count
 from coord.workers.jobs.operations.tag_cancellation import TagCancellation
+from coord.workers.jobs.operations.tag_selection import is_cursor
 from coord.workers.jobs.queries.descendants import as_report, count_spawned, has_work_to_stop
 from coord.workers.jobs.queries.error_details import is_waiting_for_retry, message_of
 from coord.workers.jobs.queries.listing import Page
@@ -65,6 +72,7 @@ from coord.workers.jobs.queries.lookup import find, find_all, find_surely
 from coord.workers.jobs.queries.newest import SearchPage, search_newest
 from coord.workers.jobs.queries.search import search
 from coord.workers.jobs.queries.status import JobDescription, JobStatus, describe_job
+from coord.workers.jobs.queries.tagged import is_in_use
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
@@ -167,13 +175,20 @@ class RefusedJob(msgspec.Struct):
     error: str
 
 
-class ChangedJobs(msgspec.Struct):
-    """How many jobs were changed, the refused ones, and where to continue."""
+class ChangedJobs(msgspec.Struct, omit_defaults=True):
+    """How many jobs were changed, the refused ones, and where to continue.
+
+    A cancellation also counts the descendants that it has stopped, the jobs that it has spared,
+    and the dead jobs that it has excluded from retries. Add these up over all pages.
+    """
 
     done: int
     refused: list[RefusedJob]
     warnings: list[str]
     after: str
+    descendants: int = 0
+    spared: int = 0
+    dead: int = 0
 
 
 class CancelJob(Body, frozen=True):
@@ -182,10 +197,15 @@ class CancelJob(Body, frozen=True):
     reason: str = ""
 
 
-class CancelledJob(msgspec.Struct):
-    """The state after the request. A running job was asked to stop; a finished job is unchanged."""
+class CancelledJob(msgspec.Struct, omit_defaults=True):
+    """The state after the request. A running job was asked to stop; a finished job is unchanged.
+
+    `descendants` counts its descendants that were stopped, and `spared` those that can still run.
+    """
 
     state: JobState
+    descendants: int = 0
+    spared: int = 0
 
 
 class LogPiece(msgspec.Struct):
@@ -393,8 +413,12 @@ async def _plan_cancel(request: Request, id: Id) -> Plan:
 async def cancel_job(request: Request, id: Id, body: CancelJob) -> CancelledJob:
     """Cancel a job, and stop the jobs that it has spawned."""
     console = console_of(request)
-    state = await console.jobs.cancel(id, body.reason or f"by {console.user}")
-    return CancelledJob(state.label)
+    status = await console.jobs.find(id)
+    cancel = partial(console.jobs.cancel, id, body.reason or f"by {console.user}")
+    state, reach = await cancel_and_count(
+        console.jobs.job_space, [status] if status else [], cancel
+    )
+    return CancelledJob(state.label, reach.descendants, reach.spared)
 
 
 class JobContinuation(Body, frozen=True):
@@ -443,17 +467,24 @@ def _define_bulk_operation(verb: Action) -> Operation:
         job_space = console.jobs.job_space
         action, ids = await parse(request, body)
         after = ""
+        statuses: Sequence[JobStatus] = ()
         if body.match is not None:
-            wanted = await make_filter(request, body.match)
-            page = await _find_jobs_to_change(console, wanted, verb, body.after)
+            wanted = await make_filter(request, body.match, body.after)
             revision = plan.revision if plan else 0
-            ids = [job.id for job in await _keep_counted(job_space, action, wanted, page, revision)]
+            if verb == "cancel" and wanted.match.is_whole_tag:
+                return await _cancel_page_of_tag(console.jobs, action, wanted, body.after, revision)
+            page = await _find_jobs_to_change(console, wanted, verb, body.after)
+            statuses = await action.keep_counted(job_space, page.jobs, revision)
+            ids = [status.id for status in statuses]
             after = page.after
         elif plan:
             ids = plan.prepared.ids
         if body.dry_run:
             return await _rehearse_changes(job_space, action, ids, after)
-        return await change_jobs(console.jobs, action, ids, after)
+        if verb != "cancel":
+            return await change_jobs(console.jobs, action, ids, after)
+        statuses = statuses or [status async for status in find_readable(job_space, set(ids))]
+        return await _cancel_and_count(console.jobs, action, statuses, ids, after)
 
     name = f"{verb}_jobs".replace("-", "_")
     return operation(f"POST /bulk/jobs/{verb}", name=name, plan=make_plan, is_paged=True)(change)
@@ -478,20 +509,27 @@ async def _plan_for_match(request: Request, action: JobAction, match: Match, rev
     console = console_of(request)
     job_space = console.jobs.job_space
     wanted = await make_filter(request, match)
+    match = wanted.match
 
     async def find_page(after: str, until_revision: int) -> tuple[Sequence[JobStatus], str]:
         if action.verb == "cancel" and match.tag:
-            page = await (await _cancel_by_tag(console, wanted)).find_newest(COUNT_JOBS, after)
+            page = await select_by_tag(job_space, wanted).find_newest(COUNT_JOBS, after)
         else:
             page = await _search(console, wanted, APPLIES[action.verb], COUNT_JOBS, after)
-        return await _keep_counted(job_space, action, wanted, page, until_revision), page.after
+        return await action.keep_counted(job_space, page.jobs, until_revision), page.after
 
     def describe_match(status: JobStatus) -> str:
         text = ", ".join(wanted.find_matched_values(status))
         return text if len(text) <= MATCH_CHARS_MAX else f"{text[:MATCH_CHARS_MAX]}…"
 
     describe = describe_match if wanted.searches_content else None
-    plan = await plan_for_search(job_space, action, find_page, match, revision, describe)
+    if action.verb == "cancel" and match.is_whole_tag:
+        cancellation = prepare_cancellation(job_space, wanted)
+        plan = await plan_for_tag(action, cancellation, match, revision)
+    else:
+        plan = await plan_for_search(job_space, action, find_page, match, revision, describe)
+    if action.verb == "cancel" and match.tag and match != Match(tag=match.tag) and not revision:
+        plan = await _warn_of_other_filters(job_space, plan, match.tag)
     filters = {
         "Search": f"“{match.search or match.text}”" if match.search or match.text else "",
         "Argument": ", ".join(match.argument),
@@ -509,6 +547,22 @@ async def _plan_for_match(request: Request, action: JobAction, match: Match, rev
     return evolve(plan, rows=[*rows, *plan.rows], notes=notes)
 
 
+async def _warn_of_other_filters(job_space: JobSpace, plan: Plan, tag: str) -> Plan:
+    """Say how much of a tag's work a filtered cancellation leaves."""
+    whole = await TagCancellation.of_tag(job_space, tag).preview(COUNTED_MAX)
+    counts = cast("dict[str, int]", plan.details)
+    left = len(whole.jobs) + whole.reach.descendants + whole.reach.rows
+    left -= counts["count"] + counts["descendants"]
+    if left <= 0:
+        return plan
+    warning = (
+        f"the other filters exclude {count_text(left, 'job')} of this tag, including descendants; "
+        "remove those filters to cancel everything"
+    )
+    refusal = plan.refusal and f"{plan.refusal}: {warning}"
+    return evolve(plan, warnings=[*plan.warnings, warning], refusal=refusal)
+
+
 async def _find_jobs_to_change(
     console: Console, wanted: JobFilter, action: Action, after: str
 ) -> Page:
@@ -517,7 +571,7 @@ async def _find_jobs_to_change(
     For a cancel or delete, the jobs selected by `must_end_newest_first` come first, newest first.
     """
     if action == "cancel" and wanted.match.tag:
-        return await (await _cancel_by_tag(console, wanted)).find_page(ACT_JOBS, after)
+        return await select_by_tag(console.jobs.job_space, wanted).find_page(ACT_JOBS, after)
     # A search by tag is newest first anyway. Only cursors from `search` contain "/".
     if action not in _ACTIONS_THAT_END_JOBS or wanted.match.tag or "/" in after:
         return await _search(console, wanted, APPLIES[action], ACT_JOBS, after)
@@ -544,22 +598,36 @@ async def _find_jobs_to_change(
     )
 
 
-async def _cancel_by_tag(console: Console, wanted: JobFilter) -> TagCancellation:
-    """It searches all states, because the jobs that a finished job has started are stopped too."""
-    match = wanted.match
-    queues = sorted(match.queue or await console.jobs.queues())
-    return TagCancellation(
-        console.jobs.job_space, match.tag, queues, match.states, wanted, wanted.may_match
-    )
+async def _cancel_page_of_tag(
+    jobs: JobStore, action: JobAction, wanted: JobFilter, after: str, revision: int
+) -> ChangedJobs:
+    """Do the next page of a cancellation by tag."""
+    refused: list[RefusedJob] = []
+
+    async def cancel(ids: Sequence[JobId]) -> dict[JobId, State]:
+        refused_now = (await change_jobs(jobs, action, ids)).refused
+        refused.extend(refused_now)
+        refused_ids = {job.id for job in refused_now}
+        return {job_id: State.CANCELLED for job_id in ids if job_id not in refused_ids}
+
+    result = CancelledJobs()
+    cancellation = prepare_cancellation(jobs.job_space, wanted, revision)
+    after = await cancellation.cancel_page(result, ACT_JOBS, after, action.cause, cancel)
+    counts = result.descendants, result.spared, result.dead
+    return ChangedJobs(len(result), refused, result.warnings, after, *counts)
 
 
-async def _keep_counted(
-    job_space: JobSpace, action: JobAction, wanted: JobFilter, page: Page, revision: int
-) -> Sequence[JobStatus]:
-    """Return the jobs of a page that a plan has counted at `revision`; all without a revision."""
-    if revision and action.verb == "cancel" and wanted.match.is_whole_tag:
-        return [job for job in page.jobs if await was_counted(job_space, job, revision)]
-    return await action.keep_counted(job_space, page.jobs, revision)
+async def _cancel_and_count(
+    jobs: JobStore,
+    action: JobAction,
+    statuses: Sequence[JobStatus],
+    ids: Sequence[JobId],
+    after: str,
+) -> ChangedJobs:
+    """Do `change_jobs` for a cancellation, and count the descendants of `statuses`."""
+    cancel = partial(change_jobs, jobs, action, ids, after)
+    changed, reach = await cancel_and_count(jobs.job_space, statuses, cancel)
+    return msgspec.structs.replace(changed, descendants=reach.descendants, spared=reach.spared)
 
 
 async def change_jobs(
@@ -699,12 +767,19 @@ async def _load_full_statuses(console: Console, page: Page) -> list[JobStatus]:
     return [full_statuses.get(status.id, status) for status in page.jobs]
 
 
-async def make_filter(request: Request, match: Match) -> JobFilter:
-    """Parse a search. An argument that a job omits has the default of its function's schema."""
-    if not match.argument and not {"=", ":"} & set(match.search):
-        return JobFilter(match)
+async def make_filter(request: Request, match: Match, after: str = "") -> JobFilter:
+    """Parse a search. An argument that a job omits has the default of its function's schema.
+
+    A search remains a tag in the later pages of a cancellation, even if no job has it any more.
+    """
+    jobs = console_of(request).jobs
+    is_tag = bool(match.search and not match.tag) and (
+        is_cursor(after) or await is_in_use(jobs.job_space, match.search, await jobs.queues())
+    )
+    if not match.argument and (is_tag or not {"=", ":"} & set(match.search)):
+        return JobFilter(match, is_typed_tag=is_tag)
     catalog = (await console_of(request).registry.read()).catalog(request.app.state.application)
-    return JobFilter(match, catalog.defaults)
+    return JobFilter(match, catalog.defaults, is_typed_tag=is_tag)
 
 
 def _parse_match(request: Request) -> Match:

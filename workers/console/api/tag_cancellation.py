@@ -1,24 +1,45 @@
-"""Decides which jobs a confirmed cancellation by tag includes.
+"""Turns a search of the console into a cancellation by tag.
 
-It has to stop work that is in progress. So it includes jobs that have progressed since the dialog
-opened, unless it has other filters than the queue or the function. It skips a durable function that
-was approved meanwhile.
+It has the same result as `cancel_tagged`, so it includes the jobs that have arrived or progressed
+since the dialog opened. It only spares a durable function that was approved meanwhile.
 """
+
+from functools import partial
 
 from coord.workers.actions.approvals import with_job_approvals
 from coord.workers.actions.plan import Plan
-from coord.workers.jobs.job import enqueued_revision
+from coord.workers.console.match import JobFilter, Match
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.operations.tag_cancellation import TagCancellation
+from coord.workers.jobs.operations.tag_selection import TagSelection
 from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.states import ENDED
 
 
-async def was_counted(job_space: JobSpace, status: JobStatus, revision: int) -> bool:
-    """Tell whether a job existed at the revision of a plan, and has not been approved since."""
-    if status.kv.mod_revision <= revision:
-        return True
-    if enqueued_revision(status.id.item.encode()) > revision:
+def select_by_tag(job_space: JobSpace, wanted: JobFilter, revision: int = 0) -> TagSelection:
+    """Select the matches in all states, because finished jobs may have unfinished descendants.
+
+    `revision` is that of the confirmed plan; 0 if there is none.
+    """
+    match = wanted.match
+    spares = partial(_was_approved_since, job_space, revision)
+    return TagSelection(
+        job_space, match.tag, match.queue, match.states, wanted, wanted.may_match, spares=spares
+    )
+
+
+def prepare_cancellation(
+    job_space: JobSpace, wanted: JobFilter, revision: int = 0
+) -> TagCancellation:
+    """Return the cancellation for a search that `is_whole_tag`; see `select_by_tag`."""
+    selection = select_by_tag(job_space, wanted, revision)
+    return TagCancellation(selection, is_whole=wanted.match == Match(tag=wanted.match.tag))
+
+
+async def _was_approved_since(job_space: JobSpace, revision: int, status: JobStatus) -> bool:
+    if not 0 < revision < status.kv.mod_revision or status.state in ENDED:
         return False
     if status.job is None or not status.job.is_durable:
-        return True
+        return False
     plan = await with_job_approvals(job_space, Plan(), [status.id])
-    return plan.approvals.revision <= revision
+    return plan.approvals.revision > revision

@@ -16,14 +16,19 @@ export const verbOf = (action) => action[0].toUpperCase() + action.slice(1);
 /** The `done` option of a button that acts on a search or an error group. */
 export const searchReport =
   (verb) =>
-  ({ done, refused, warnings }, { details: { count } }) => {
-    const parts = [
+  ({ done, refused, warnings, descendants = 0, spared = 0, dead = 0 }, { details: { count } }) => {
+    const changes = [
       plural(done, "job"),
+      descendants > 0 && plural(descendants, "descendant"),
+      dead > 0 && `${plural(dead, "dead job")} excluded from retries`,
+    ].filter(Boolean);
+    const problems = [
+      spared > 0 && `${formatNumber(spared)} spared`,
       refused.length > 0 && `${formatNumber(refused.length)} rejected (${refused[0].error})`,
       done < count &&
         !refused.length &&
         `${formatNumber(count - done)} skipped because they started or changed after they were counted`,
       warnings[0],
     ].filter(Boolean);
-    notify(`${verb}: ${parts.join(", ")}`, parts.length > 1 ? "bad" : "good");
+    notify(`${verb}: ${[...changes, ...problems].join(", ")}`, problems.length ? "bad" : "good");
   };

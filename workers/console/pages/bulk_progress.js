@@ -62,11 +62,12 @@ export function forgetActions() {
 
 const isRunning = () => [...followed.values()].some(({ action }) => !action.ended_unix_ms);
 
-function line({ token, title, done, refused, refusal, warning, ended_unix_ms: ended, error }) {
+function line({ token, title, done, refused, refusal, warning, spared, ended_unix_ms: ended, error }) {
   const state = error ? "unfinished" : ended ? "finished" : "running on the server";
   const counts = [
     `${error ? "at least " : ""}${plural(done, "job")} done`,
     refused > 0 && `${formatNumber(refused)} rejected (${refusal})`,
+    spared > 0 && `${formatNumber(spared)} spared`,
   ];
   return h(
     "p",

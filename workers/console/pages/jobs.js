@@ -294,7 +294,13 @@ function actionBar(data, query, states, tools) {
       { match: { ...matchOf(wanted), retrying: true } },
       { done: searchReport("Run now"), onDone: tools.refresh },
     );
-  if (!data.jobs.length) return null;
+  if (!data.jobs.length) {
+    // A tag also leads to outbox rows, and to the descendants of jobs that are no longer listed.
+    const mayBeTag = wanted.has("tag") || wanted.has("search");
+    return mayBeTag && possible.includes("cancel")
+      ? h("div", { class: "acts bar", "data-key": "bar" }, ofMatching("cancel"))
+      : null;
+  }
   return h(
     "div",
     { class: "acts bar", "data-key": "bar" },

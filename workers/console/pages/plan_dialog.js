@@ -72,7 +72,7 @@ export async function confirmPlan(label, path, body = {}, options = {}) {
       const last = await followAction(confirmed.plan.token, titleOf(confirmed.plan), response);
       if (last.error) throw new ApiError(`${plural(last.done, "job")} done, then ${last.error}`, 0, "partly done");
       const refused = Array(last.refused).fill({ error: last.refusal });
-      response = { done: last.done, refused, warnings: last.warning ? [last.warning] : [] };
+      response = { ...last, refused, warnings: last.warning ? [last.warning] : [] };
     }
     if (typeof options.done === "function") options.done(response, confirmed.plan);
     else report(label, subject, response, options.done);
@@ -90,11 +90,12 @@ function titleOf({ question, rows }) {
   return [...title].slice(0, TITLE_CHARS_MAX).join("");
 }
 
-function report(label, subject, { done = 0, refused = [], warnings = [] }, text) {
+function report(label, subject, { done = 0, refused = [], warnings = [], spared = 0 }, text) {
   if (refused.length) {
     const outcome = done ? `${plural(done, "job")} done, ${refused.length} rejected` : `Not done for ${subject}`;
     notify(`${outcome}: ${refused[0].error}`, "bad");
   } else if (warnings.length) notify(`${label}: done for ${subject}, but ${warnings[0]}`, "bad");
+  else if (spared) notify(`${label}: done for ${subject}, but ${plural(spared, "spared job")} can still run`, "bad");
   else notify(text ?? `${label}: done for ${subject}`);
 }
 

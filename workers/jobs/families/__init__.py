@@ -7,6 +7,7 @@ the steward and all workers obey.
 membership  the names of families, and which family a new job joins (no I/O)
 index       the stored form, and the operations that keep it up to date (no I/O)
 counts      how many members wait, run, or have ended
+members     reads the members at one revision
 stops       stops and resumes the spawned members
 run_state   whether a scheduled run is sending, stopped, partly failed or done
 

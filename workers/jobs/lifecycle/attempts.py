@@ -256,4 +256,5 @@ def reset(job: Job) -> Job:
         was_lost=False,
         crashes=0,
         lost_at=(),
+        _is_stopped=False,
     )

@@ -25,6 +25,7 @@ from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
 
 TEXT_CHARS_MAX = 200
+STOPPED_TEXT = "(dead, and then cancelled by tag)"
 _EXCEPTION = re.compile(r"[A-Za-z_][\w.]*(: |$)")
 _CODE = re.compile(
     r"""
@@ -73,7 +74,9 @@ class RetryKinds(msgspec.Struct, frozen=True):
 
 
 def kind_of(job: Job) -> ErrorKind:
-    """Return the kind of a job's last error."""
+    """Return the kind of a job's last error. The dead jobs of cancelled tags have their own."""
+    if job._is_stopped:
+        return ErrorKind(job.name, STOPPED_TEXT)
     return kind_of_error(job.name, last_failure(job).cause)
 
 

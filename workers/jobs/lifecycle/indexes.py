@@ -18,7 +18,7 @@ from coord.protocol.requests import DeleteRange, Put, TxnOp
 from coord.workers.jobs.families import index as family_index
 from coord.workers.jobs.job import Job, JobId, JobOutcome, encode_job, encode_outcome
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import partition_records, tag_index
+from coord.workers.jobs.lifecycle import partition_records, tag_index, tagged_parents
 from coord.workers.jobs.lifecycle.durable import is_interrupted, mark_restarted
 from coord.workers.jobs.lifecycle.error_kinds import last_failure
 from coord.workers.jobs.lifecycle.item_records import build_record_ops
@@ -104,7 +104,7 @@ class JobIndex(ABC):
 
 
 class _TagIndex(JobIndex):
-    """Its entries last as long as the job or its outcome; see `tag_index`."""
+    """Its entries last as long as the job or its outcome; see `tag_index` and `tagged_parents`."""
 
     field = "tags"
 
@@ -137,9 +137,10 @@ class _TagIndex(JobIndex):
 
     @override
     def end(self, places: Places, job_id: JobId, job: Job, end: JobEnd) -> Sequence[TxnOp]:
+        records = tagged_parents.build_record_ops(places, job_id, job.tags, end.outcome)
         if end.outcome.state is State.DEAD:
-            return ()
-        return self._last_as_outcome(places, job_id, job, end.lease)
+            return records
+        return [*self._last_as_outcome(places, job_id, job, end.lease), *records]
 
     @override
     def reopen(self, places: Places, job_id: JobId, job: Job) -> Sequence[TxnOp]:
@@ -161,7 +162,9 @@ class _TagIndex(JobIndex):
 
     @override
     def purge_outcome(self, places: Places, job_id: JobId, outcome: JobOutcome) -> Sequence[TxnOp]:
-        return tag_index.build_delete_ops(places, job_id, outcome.tags)
+        # The previous release has written no records.
+        records = tagged_parents.build_record_ops(places, job_id, outcome.tags, outcome)
+        return [*tag_index.build_delete_ops(places, job_id, outcome.tags), *records]
 
     def _last_as_outcome(
         self, places: Places, job_id: JobId, job: Job, lease: int

@@ -33,12 +33,14 @@ from coord.workers.jobs.lifecycle.indexes import INDEXES
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, purge_dead, retract_left
 from coord.workers.jobs.log_pages import delete_logs
 from coord.workers.jobs.operations.cancellation import WAITING, cancelled
+from coord.workers.jobs.queries.descendants import find_branch
 from coord.workers.jobs.queries.listing import every_job, found_at, place_of
 from coord.workers.jobs.queries.lookup import find_all, find_moved, find_surely, leads_to_job
 from coord.workers.jobs.queries.status import JobStatus, attempts_of
 from coord.workers.jobs.queries.undos import find_jobs_being_undone, skipped_by_removal
 from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.states import State
+lazy from coord.workers.jobs.operations.stop_reach import Descendants
 
 log = logging.getLogger("coord.workers")
 
@@ -282,6 +284,7 @@ async def drop(job_space: JobSpace, chunk: Sequence[JobStatus], warn: Warn = Non
     with_skipped_undos = await skipped_by_removal(job_space, chunk)
     undoing = await find_jobs_being_undone(job_space, list(with_skipped_undos))
     removed = await _drop_with_retries(job_space, chunk)
+    await _warn_of_descendants(job_space, [job for job in chunk if job.id in removed], warn)
     for job_id in removed:
         if job_id in with_skipped_undos:
             outcome = "not all succeeded" if job_id in undoing else "not run"
@@ -289,6 +292,18 @@ async def drop(job_space: JobSpace, chunk: Sequence[JobStatus], warn: Warn = Non
             (warn or log.warning)(text)
     await _delete_logs(job_space, [status for status in chunk if status.id in removed])
     return len(removed)
+
+
+async def _warn_of_descendants(
+    job_space: JobSpace, removed: Sequence[JobStatus], warn: Warn
+) -> None:
+    """Name the removed records whose descendants continue, because nothing else shows those."""
+    ended = [status for status in removed if status.state not in WAITING and find_branch(status)]
+    for job_id in await Descendants(job_space, ended).find_working_roots() if ended else ():
+        (warn or log.warning)(
+            f"the jobs that job {job_id} has started still run; `coord job cancel {job_id}` stops "
+            "them"
+        )
 
 
 async def _delete_logs(job_space: JobSpace, removed: Sequence[JobStatus]) -> None:

@@ -1,157 +1,231 @@
-"""Selects the jobs for a cancellation by tag, for Python, the command and the console.
+"""Cancels by tag, and previews that, for Python, the command, HTTP and the console.
 
-A parent is a durable function, or a finished job that has spawned others. Parents are cancelled
-first and oldest first, or they would react to the end of their children. The other jobs follow,
-newest first, so that cancelling one does not start the next job of its order key.
+When the last page has returned, no selected job or descendant starts, unless it was counted as
+spared or a person brings it back. The steps, each of which can be repeated:
 
-Searches only go from new to old. The pages of parents are therefore found first, and then read
-again in reverse. A cursor has one of two forms, in which each part is a cursor of a search:
+1. Workers are asked to postpone the tag's jobs. That only delays them, so a crash loses nothing.
+2. The tag's rows in outboxes are cancelled. A row that a relay takes first is a job in step 4.
+3. The descendants of the tagged jobs that are no longer stored are stopped.
+4. The stored jobs are cancelled, page by page; see `tag_selection`.
+5. Step 3 is repeated, because jobs have ended and results have expired meanwhile.
+6. The children of durable functions are cancelled, also if their parent has returned without them.
+7. The dead jobs are marked, and the descendants are counted as they were before step 3.
 
-    FLOOR-START-...   the parents below FLOOR are done; the other parts begin the remaining pages
-    START+AFTER       the parents that existed at START are done; AFTER continues the other jobs
+Steps 1 and 2 are skipped if the selection has further filters.
 """
 
-import re
-from collections.abc import AsyncIterator, Callable, Sequence, Set
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from itertools import compress
+from functools import partial
+from typing import NamedTuple
 
 from attrs import frozen
 
-from coord.errors import ErrorCode, error_from
-from coord.protocol.model import KeyValue
-from coord.workers.jobs.concurrently import with_each
+from coord.client import ops
+from coord.errors import CoordError
 from coord.workers.jobs.errors import UnknownJob
-from coord.workers.jobs.fields.lineage import cleanup_of
+from coord.workers.jobs.families.stops import stop_branches
 from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.durable import FlowKeys
-from coord.workers.jobs.operations.old_children import is_undoing
-from coord.workers.jobs.queries.descendants import find_branch, select_with_work_to_stop
-from coord.workers.jobs.queries.listing import Page
-from coord.workers.jobs.queries.lookup import find_moved
-from coord.workers.jobs.queries.newest import cursor_after, search_newest, sequence_of
-from coord.workers.jobs.queries.queues import queues as list_queues
+from coord.workers.jobs.operations import cancellation
+from coord.workers.jobs.operations.cancelled_jobs import CancelledJobs
+from coord.workers.jobs.operations.dead_marks import mark_dead, needs_mark
+from coord.workers.jobs.operations.joint_cancellation import cancel_together
+from coord.workers.jobs.operations.purge import end_each
+from coord.workers.jobs.operations.row_cancellation import cancel_tagged_rows, preview_tagged_rows
+from coord.workers.jobs.operations.stop_reach import COUNTED_MAX, Descendants, Reach
+from coord.workers.jobs.operations.tag_selection import TagSelection, first_cursor, revision_in
+from coord.workers.jobs.queries.descendants import find_branch
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.queries.tagged import check_tag
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.jobs.states import ENDED, State
+from coord.workers.jobs.states import State
 
 PAGE_JOBS = 2_000
-_PART = "[0-9a-f]{20}"
-_CURSOR = re.compile(f"({_PART})?((-{_PART})+|(?<=.)[+]({_PART})?)")
+POSTPONING_MS = 60_000  # after the start of a page, if the caller does not continue
+NOT_COUNTED = "this user may not read the index of descendants, so some of them may still run"
+
+type CancelEach = Callable[[Sequence[JobId]], Awaitable[Mapping[JobId, State]]]
+"""Cancels jobs like `cancel_each`."""
+
+
+class TagPreview(NamedTuple):
+    """What a cancellation would do. With `is_cut`, there are more `jobs`."""
+
+    jobs: list[JobStatus]
+    is_cut: bool
+    reach: Reach
+    warning: str
 
 
 @frozen
 class TagCancellation:
-    """The pages of one cancellation.
+    """One cancellation; `is_whole` means that the selection has no filter but its tag."""
 
-    Attributes:
-        job_space: the space.
-        tag: the tag.
-        queues, states, wanted, may_match: further filters; see `search_newest`.
-        skips_undos: also select the jobs with which a tagged function handles its cancellation.
-    """
+    selection: TagSelection
+    is_whole: bool
 
-    job_space: JobSpace
-    tag: str
-    queues: Sequence[str]
-    states: Set[State] = frozenset(State)
-    wanted: Callable[[JobStatus], bool] = lambda _: True
-    may_match: Callable[[KeyValue], bool] = lambda _: True
-    skips_undos: bool = False
+    @staticmethod
+    def of_tag(
+        job_space: JobSpace, tag: str, *, now: bool = False, until_revision: int = 0
+    ) -> TagCancellation:
+        """Select a tag in all queues; with `until_revision`, only the jobs enqueued until then.
 
-    async def find_page(self, limit: int, after: str) -> Page:
-        """Return at most `limit` jobs to cancel next. A page can be empty before the last one.
+        Raises:
+            Misuse: the tag is empty, or not a string.
+        """
+        check_tag(tag)
+
+        def is_wanted(status: JobStatus) -> bool:
+            return not 0 < until_revision < enqueued_revision(status.id.item.encode())
+
+        selection = TagSelection(job_space, tag, wanted=is_wanted, skips_undos=now)
+        return TagCancellation(selection, is_whole=not until_revision)
+
+    @property
+    def _job_space(self) -> JobSpace:
+        return self.selection.job_space
+
+    async def preview(self, jobs_max: int) -> TagPreview:
+        """Return what `cancel_all` would do now, with about `jobs_max` jobs at most."""
+        selection = self.selection
+        statuses, is_cut = await selection.find_all(lambda _: True, jobs_max)
+        statuses += await selection.find_forgotten_parents()
+        descendants = Descendants(self._job_space, statuses, by_tag=True)
+        reach = await descendants.count(selection.includes, limit=COUNTED_MAX)
+        reach.dead = len(await _find_unmarked_dead(statuses, descendants))
+        reach.spared += len(selection.spared_ids)
+        warning = ""
+        if self.is_whole:
+            reach.rows, warning = await preview_tagged_rows(self._job_space, selection.tag)
+        return TagPreview(await selection.keep_unfinished(statuses), is_cut, reach, warning)
+
+    async def cancel_all(self, reason: str, by: str = "") -> CancelledJobs:
+        """Cancel all pages. After an error, the remaining jobs can run again."""
+        now = self.selection.skips_undos
+        cancel = partial(cancel_each, self._job_space, reason=reason, now=now, by=by)
+        result = CancelledJobs()
+        try:
+            after = await self.cancel_page(result, PAGE_JOBS, "", reason, cancel)
+            while after:
+                after = await self.cancel_page(result, PAGE_JOBS, after, reason, cancel)
+        except CoordError:
+            with suppress(CoordError):  # its lease then ends the request
+                await self._end_postponing()
+            raise
+        return result
+
+    async def cancel_page(
+        self, result: CancelledJobs, limit: int, after: str, reason: str, cancel: CancelEach
+    ) -> str:
+        """Cancel the next jobs, add them to `result`, and return the next cursor; "" at the end.
+
+        Only the last page adds the counts.
 
         Raises:
             Misuse: `after` is not from a call.
         """
-        after = after or f"-{cursor_after((await self.job_space.client.txn()).revision)}"
-        if not _CURSOR.fullmatch(after):
-            detail = f"after {after!r:.200}: must be the `after` value of the previous page"
-            raise error_from(ErrorCode.INVALID_OPTION, detail)
-        if "-" in after:
-            page = await self._find_parents(limit, *after.split("-"))
-            if page.jobs or "-" in page.after:
-                return page
-            after = page.after
-        return await self._find_others(limit, *after.split("+"))
+        await self._postpone()
+        if not after:
+            if self.is_whole:
+                rows = await cancel_tagged_rows(self._job_space, self.selection.tag, reason)
+                result.update(dict.fromkeys(rows.ids, State.CANCELLED))
+                result.warnings += filter(None, [rows.warning])
+                await self._postpone()  # also the jobs that were relayed meanwhile
+            after = first_cursor((await self._job_space.client.txn()).revision)
+            await self._stop_forgotten_parents(result, reason)
+        page = await self.selection.find_page(limit, after)
+        await self._cancel(page.jobs, reason, cancel, result)
+        if not page.after:
+            await self._finish(result, revision_in(after), reason, cancel)
+            await self._end_postponing()
+        return page.after
 
-    async def find_newest(self, limit: int, after: str) -> Page:
-        """Return the next jobs that a cancellation would affect, newest first."""
-        page = await self._search(limit, after)
-        return Page(await self._keep_cancellable(page.jobs), page.after)
+    async def _cancel(
+        self, jobs: Sequence[JobStatus], reason: str, cancel: CancelEach, result: CancelledJobs
+    ) -> None:
+        now = self.selection.skips_undos
+        otherwise_spared = [
+            status for status in jobs if not cancellation.find_branch_to_stop(status, now=now)
+        ]
+        await self._stop_descendants(otherwise_spared, reason)
+        result.update(await cancel([status.id for status in jobs]))
 
-    async def _find_parents(self, limit: int, floor: str, *starts: str) -> Page:
-        page = await self._search(limit, starts[-1], only_parents=True)
-        if page.after > floor:  # older parents may come first
-            return Page((), "-".join((floor, *starts, page.after)))
-        parents = [status for status in reversed(page.jobs) if sequence_of(status.id) >= floor]
-        *remaining_starts, floor = starts
-        after = "-".join((floor, *remaining_starts)) if remaining_starts else f"{floor}+"
-        return Page(await self._keep_cancellable(parents), after)
-
-    async def _find_others(self, limit: int, start: str, after: str) -> Page:
-        page = await self._search(limit, after)
-        revision = enqueued_revision(b"0" + start.encode())
-        jobs = [status for status in page.jobs if not await self._was_handled(status, revision)]
-        return Page(await self._keep_cancellable(jobs), page.after and f"{start}+{page.after}")
-
-    async def _was_handled(self, status: JobStatus, revision: int) -> bool:
-        """Tell whether the pages of parents have covered a job. It may have become one since."""
-        if find_branch(status) is None:
-            return False
-        if status.kv.mod_revision < revision or status.state is State.CANCELLED:
-            return True
+    async def _stop_descendants(self, jobs: Sequence[JobStatus], reason: str) -> None:
         with if_permitted():
-            keys = FlowKeys(self.job_space.places, status.id)
-            return status.state not in ENDED and await is_undoing(self.job_space.client, keys)
-        return False
+            await stop_branches(self._job_space, filter(None, map(find_branch, jobs)), reason)
 
-    async def _search(self, limit: int, after: str, *, only_parents: bool = False) -> Page:
-        def is_wanted(status: JobStatus) -> bool:
-            return not (only_parents and find_branch(status) is None) and self.wanted(status)
+    async def _stop_forgotten_parents(self, result: CancelledJobs, reason: str) -> list[JobStatus]:
+        """Stop the descendants of the selected jobs that are no longer stored; return those."""
+        parents = await self.selection.find_forgotten_parents()
+        working = await self.selection.keep_unfinished(parents)
+        await self._stop_descendants(working, reason)
+        result.update({status.id: status.state for status in working if status.id not in result})
+        return parents
 
-        page = await search_newest(
-            self.job_space, self.queues, self.states, is_wanted, limit, after, self.may_match,
-            self.tag,
-        )  # fmt: skip
-        return Page(page.jobs, page.after)
+    async def _finish(
+        self, result: CancelledJobs, start_revision: int, reason: str, cancel: CancelEach
+    ) -> None:
+        selection = self.selection
+        # In this order, a job whose result expires meanwhile is found twice, and not never.
+        statuses, _ = await selection.find_all(
+            lambda job: bool(find_branch(job)) or needs_mark(job)
+        )
+        statuses += await self._stop_forgotten_parents(result, reason)
+        descendants = Descendants(self._job_space, statuses, by_tag=True)
+        children = await descendants.find_children_to_cancel()
+        await cancel([child.id for child in children if not selection.includes(child)])
+        dead = await _find_unmarked_dead(statuses, descendants)
+        result.dead = await mark_dead(self._job_space, dead)
+        reach = await descendants.count(selection.includes, start_revision)
+        result.descendants = reach.descendants
+        result.spared = reach.spared + len(selection.spared_ids) + len(dead) - result.dead
+        if unmarked_count := len(dead) - result.dead:
+            result.warnings.append(
+                f"a bulk retry can still run {unmarked_count:,} of the dead jobs; to exclude them, "
+                "repeat the cancellation as an operator, once all workers run coord 0.14.0"
+            )
+        if reach.is_partial:
+            result.warnings.append(NOT_COUNTED)
 
-    async def _keep_cancellable(self, statuses: Sequence[JobStatus]) -> tuple[JobStatus, ...]:
-        """Return the jobs that have anything to stop, unless they clean up after a cancellation."""
-        functions = [] if self.skips_undos else sorted({*map(_cleanup_of, statuses)} - {""})
-        spared = {*compress(functions, await with_each(functions, self._has_tag))}
-        statuses = [status for status in statuses if _cleanup_of(status) not in spared]
-        ended = [status for status in statuses if status.state in ENDED]
-        working_ids = await select_with_work_to_stop(self.job_space, ended)
-        return tuple(job for job in statuses if job.state not in ENDED or job.id in working_ids)
+    async def _postpone(self) -> None:
+        job_space = self._job_space
 
-    async def _has_tag(self, job_id: str) -> bool:
-        with suppress(UnknownJob), if_permitted():
-            return self.tag in (await find_moved(self.job_space, JobId.parse(job_id))).tags
-        return False
+        async def put() -> None:
+            lease = await job_space.leases.lease_for(POSTPONING_MS)
+            await job_space.client.txn(success=[ops.put(self._postponing_key, lease=lease)])
 
+        if self.is_whole:
+            with if_permitted():
+                await job_space.leases.retrying(put)
 
-async def iter_tagged_pages(
-    job_space: JobSpace, tag: str, *, skips_undos: bool
-) -> AsyncIterator[list[JobId]]:
-    """Yield the jobs to cancel for a tag in all queues, in pages that must be cancelled in order.
+    async def _end_postponing(self) -> None:
+        if self.is_whole:
+            with if_permitted():
+                await self._job_space.client.txn(success=[ops.delete(self._postponing_key)])
 
-    Raises:
-        Misuse: the tag is empty, or not a string.
-    """
-    check_tag(tag)
-    pages = TagCancellation(job_space, tag, await list_queues(job_space), skips_undos=skips_undos)
-    after = ""
-    while True:
-        page = await pages.find_page(PAGE_JOBS, after)
-        yield [status.id for status in page.jobs]
-        if not (after := page.after):
-            return
+    @property
+    def _postponing_key(self) -> bytes:
+        return self._job_space.places.postponed_tag(self.selection.tag)
 
 
-def _cleanup_of(status: JobStatus) -> str:
-    position = status.job._lineage if status.job else find_branch(status)
-    return cleanup_of(position.ancestors) if position else ""
+async def cancel_each(
+    job_space: JobSpace, job_ids: Sequence[JobId], *, reason: str, now: bool, by: str
+) -> dict[JobId, State]:
+    """Cancel jobs in a safe order; return what `cancel` returns for those that still exist."""
+    results = cancel_together(job_space, job_ids, reason, now=now, by=by)
+    states = {job_id: state async for job_id, state in results}
+
+    async def cancel_if_known(job_id: JobId) -> None:
+        with suppress(UnknownJob):
+            states[job_id] = await cancellation.cancel(job_space, job_id, reason, now, by)
+
+    await end_each(job_space, [each for each in job_ids if each not in states], cancel_if_known)
+    return states
+
+
+async def _find_unmarked_dead(
+    statuses: Sequence[JobStatus], descendants: Descendants
+) -> list[JobStatus]:
+    dead = filter(needs_mark, (*statuses, *await descendants.find_dead()))
+    return [*{status.id: status for status in dead}.values()]

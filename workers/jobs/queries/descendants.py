@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable
+from functools import partial
 from itertools import compress
 
 from coord.errors import Refused
@@ -60,18 +61,21 @@ async def count_spawned(job_space: JobSpace, status: JobStatus) -> RunProgress |
     return await count_family(job_space, branch.family, _list_first_spawns(status, branch))
 
 
-async def has_work_to_stop(job_space: JobSpace, status: JobStatus) -> bool:
+async def has_work_to_stop(
+    job_space: JobSpace, status: JobStatus, *, with_children: bool = False
+) -> bool:
     """Tell whether spawned jobs of a job's family still wait; True if the user may not see that."""
     if (branch := find_branch(status)) is None:
         return False
     with if_permitted():
-        counts = await count_family(job_space, branch.family, _list_first_spawns(status, branch))
+        first = _list_first_spawns(status, branch)
+        counts = await count_family(job_space, branch.family, first, with_children=with_children)
         return counts is not None and counts.waiting > 0
     return True
 
 
 async def select_with_work_to_stop(
-    job_space: JobSpace, statuses: Iterable[JobStatus]
+    job_space: JobSpace, statuses: Iterable[JobStatus], *, with_children: bool = False
 ) -> set[JobId]:
     """Return the jobs for which `has_work_to_stop` is true. Each family is counted only once."""
     by_family = defaultdict[str, list[JobStatus]](list)
@@ -79,7 +83,8 @@ async def select_with_work_to_stop(
         if branch := find_branch(status):
             by_family[branch.family].append(status)
     families = [*by_family.values()]
-    results = await with_each(families, lambda members: has_work_to_stop(job_space, members[0]))
+    has_work = partial(has_work_to_stop, job_space, with_children=with_children)
+    results = await with_each([members[0] for members in families], has_work)
     return {status.id for members in compress(families, results) for status in members}
 
 

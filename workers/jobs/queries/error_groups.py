@@ -32,6 +32,7 @@ from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.error_kinds import (
+    STOPPED_TEXT,
     TEXT_CHARS_MAX,
     ErrorKind,
     build_index_error_op,
@@ -81,6 +82,11 @@ class ErrorGroup(msgspec.Struct, frozen=True):
     suspended: int = 0
     message: str = ""
 
+    @property
+    def is_stopped(self) -> bool:
+        """Whether these are the dead jobs that a cancellation by tag has excluded from retries."""
+        return self.text == STOPPED_TEXT
+
 
 def group_json(group: ErrorGroup) -> dict[str, object]:
     """Return a group for JSON output, without URL secrets in its source line."""
@@ -88,7 +94,10 @@ def group_json(group: ErrorGroup) -> dict[str, object]:
 
 
 async def error_groups(job_space: JobSpace, queue: str = "") -> list[ErrorGroup]:
-    """Return the largest groups of one queue or of all, the largest first; all are counted."""
+    """Return the largest groups of one queue or of all, the largest first; all are counted.
+
+    The groups of cancelled tags come last, because nobody needs to act on them.
+    """
     counts = await _count_groups(job_space, queue)
     groups_per_queue = Counter[str]()
     chosen_ids = list[str]()
@@ -115,11 +124,12 @@ async def error_groups(job_space: JobSpace, queue: str = "") -> list[ErrorGroup]
     replies = await read_each(job_space.client, [read for _, read in reads])
     for (group_id, _), reply in zip(reads, replies, strict=True):
         edge_entries[group_id] += reply.kvs
-    return [
+    groups = (
         _build_group(group_id, counts[group_id], edge_entries[group_id])
         for group_id in chosen_ids
         if edge_entries[group_id]
-    ]
+    )
+    return sorted(groups, key=_largest_first)
 
 
 async def _count_groups(job_space: JobSpace, queue: str) -> dict[str, list[int]]:
@@ -380,8 +390,8 @@ async def _iter_index_fixes(job_space: JobSpace, queue: str) -> AsyncIterator[Tx
         yield ops.txn([ops.modified(key, "<", revision + 1)], [ops.delete(key)])
 
 
-def _largest_first(group: ErrorGroup) -> tuple[int, int, str]:
-    return -group.dead, -group.retrying, group.id
+def _largest_first(group: ErrorGroup) -> tuple[bool, int, int, str]:
+    return group.is_stopped, -group.dead, -group.retrying, group.id
 
 
 def _group_prefix(job_space: JobSpace, group_id: str) -> bytes:

@@ -181,3 +181,8 @@ def _has_same_cause(outcome: cause_codes.HasCause, attempt: Attempt) -> bool:
         cause_codes.code_of(outcome) == cause_codes.code_of(attempt) == cause_codes.WORKER_LOST
     )
     return is_loss or outcome.cause == attempt.cause
+
+
+def is_stopped(status: JobStatus) -> bool:
+    """Tell whether a cancellation by tag has excluded a dead job from retries."""
+    return status.job is not None and status.job._is_stopped

@@ -16,7 +16,7 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.job import Job, enqueued_revision
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.restarts import why_replaced, why_undone
-from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.queries.status import JobStatus, is_stopped
 from coord.workers.jobs.run_info import run_of
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.edits.history import read_history
@@ -39,20 +39,27 @@ from coord.workers.timetable.times import iso
 _RETRY = Rerun(kind="send")
 
 
+async def _why_unwanted(job_space: JobSpace, job_status: JobStatus) -> str:
+    """Return an objection to a retry that does not depend on a schedule; "" if there is none."""
+    if is_stopped(job_status):
+        return "it was cancelled by tag after it had failed"
+    job = job_status.job
+    replaced = job and await why_replaced(job_space, job_status.id, job)
+    return replaced or await why_undone(job_space, job_status)
+
+
 async def find_retry_objection(
     job_space: JobSpace, job_status: JobStatus
 ) -> tuple[str, list[Compare]]:
     """Return why a dead job must not be retried, or "" and the guards for its retry.
 
-    A retry is wrong if the job was replaced, undone or has expired, if its schedule was removed,
-    paused or corrected, or if its occurrence was moved or has another run.
+    A retry is wrong if the job was cancelled by tag, replaced, undone or has expired, if its
+    schedule was removed, paused or corrected, or if its occurrence was moved or has another run.
     """
     job = job_status.job
     places = SchedulePlaces(job_space.places)
     now = job_space.timer.now_unix_ms()
-    if job and (why := await why_replaced(job_space, job_status.id, job)):
-        return why, []
-    if why := await why_undone(job_space, job_status):
+    if why := await _why_unwanted(job_space, job_status):
         return why, []
     run = None if job is None else run_of(job)
     if job is None or run is None or not run.schedule:

@@ -1,20 +1,24 @@
 """Applies requests to cancel to the jobs that a worker holds.
 
 A durable function that has begun is asked to undo its work, unless its pipeline only stops it. Any
-other job is aborted.
+other job is aborted. A job whose tag is being cancelled is postponed; see `tag_cancellation`.
 """
 
 from collections.abc import Callable, Collection, Iterable
 
 from coord.workers.flows.recorder import Recorder
 from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.keys import POSTPONED_TAGS
 from coord.workers.jobs.lifecycle.durable import UNDO, decode_user_action, mark_of
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.held_job import (
+    Defer,
     Fetched,
     HeldJob,
 )
 from coord.workers.worker.running.job_requests import CancelRequests
+
+POSTPONED_MS = 10_000  # so long that the cancellation usually reaches a job before its next claim
 
 
 class Canceller:
@@ -28,12 +32,14 @@ class Canceller:
         pool: ChildPool,
         recorder: Recorder,
         abort: Callable[[HeldJob, str], None],
+        check_again: Callable[[HeldJob], None],
     ) -> None:
         self._cancels = requests
         self._held = held
         self._pool = pool
         self._recorder = recorder
         self._abort = abort
+        self._check_again = check_again
 
     async def run(self) -> None:
         """Apply requests as they arrive, until cancelled."""
@@ -45,6 +51,13 @@ class Canceller:
                 for job, request in requests:
                     if (held := newest_by_id.get(job.removeprefix(UNDO))) is not None:
                         self._on_request(held, request, is_undo=job.startswith(UNDO))
+                if any(job.startswith(POSTPONED_TAGS) for job, _ in requests):
+                    for held in [*filter(self._cancels.postpones, self._held)]:
+                        self._check_again(held)
+
+    def postpone(self, held: HeldJob, now_unix_ms: int) -> Defer | None:
+        """Return the delay of a job whose tag is being cancelled; None if the job may start."""
+        return Defer(now_unix_ms + POSTPONED_MS) if self._cancels.postpones(held) else None
 
     def check(self, jobs: Iterable[HeldJob], fetched: Fetched) -> None:
         """Apply the requests that were made before these jobs were claimed."""

@@ -10,9 +10,11 @@ from coord.process.event_log import EventLog
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.workers.child_protocol import LogChunk
+from coord.workers.jobs.fields.lineage import cleanup_of
 from coord.workers.jobs.interfaces import JobClient
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.logs import LogPiece, encode_piece
 from coord.workers.worker.held_job import HeldJob
 
@@ -57,6 +59,19 @@ class CancelRequests(Requests):
         """Return the reason if this job is to be cancelled, else None."""
         request = self.requests.keys.get(self._places.cancel(job))
         return None if request is None else request.value.decode(errors="replace")
+
+    def postpones(self, held: HeldJob) -> bool:
+        """Tell whether a job must wait, because a cancellation by tag is about to reach it."""
+        requests = self.requests.keys
+        job = held.job
+        if not (requests and job.tags) or cleanup_of(job._lineage.ancestors):
+            return False
+        if FlowKeys(self._places, held.id).undo in requests:
+            return False
+        # A job that is enqueued after the cancellation may arrive before the request's deletion.
+        revision = 0 if job._spawned_in else enqueued_revision(held.id.item.encode())
+        found = (requests.get(self._places.postponed_tag(tag)) for tag in job.tags)
+        return any(request.mod_revision > revision for request in found if request)
 
     async def new_requests(self) -> list[tuple[str, str]]:
         """Wait for changes; return the job id and reason of each request among them."""

@@ -98,7 +98,12 @@ class Runner:
             on_slots_freed=on_slots_freed,
         )
         self.canceller = Canceller(
-            requests=self._cancels, held=held, pool=pool, recorder=recorder, abort=self._abort
+            requests=self._cancels,
+            held=held,
+            pool=pool,
+            recorder=recorder,
+            abort=self._abort,
+            check_again=self._check_again,
         )
 
     async def enter(self, stack: contextlib.AsyncExitStack) -> None:
@@ -179,6 +184,11 @@ class Runner:
             self._queue([held])  # which now ends it
         else:
             self._pool.cancel(held, reason)
+
+    def _check_again(self, held: HeldJob) -> None:
+        """Repeat the checks before a job's start, if it still waits in this process."""
+        if self.dispatcher.remove(held):
+            self._queue([held])
 
     def _request_log(self, job: str, beyond: int) -> None:
         for held in self._pool.assigned:

@@ -16,7 +16,7 @@ from coord.workers.child import spawned_jobs
 from coord.workers.jobs.families import index, stops
 from coord.workers.jobs.fields.lineage import ANCESTORS_MAX, cleanup_of, ids_in
 from coord.workers.jobs.job import decode_job, encode_job
-from coord.workers.jobs.operations import fan_outs, tag_cancellation
+from coord.workers.jobs.operations import fan_outs, tag_selection
 from coord.workers.jobs.queries import descendants
 from coord.workers.recovery.restore import uncancel
 
@@ -213,7 +213,7 @@ def test_the_members_of_a_family_are_stopped_together(depth, family_reads, monke
 def test_parents_come_oldest_first_in_bounded_pages_and_new_parents_are_not_missed():
     async def find_page(after):
         space = (await app.store()).job_space
-        pages = tag_cancellation.TagCancellation(space, "acme", ["default"])
+        pages = tag_selection.TagSelection(space, "acme", ["default"])
         return await pages.find_page(3, after)
 
     with Kit(app) as kit:
