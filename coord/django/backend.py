@@ -12,7 +12,7 @@ import uuid
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, ClassVar, cast
 
 from asgiref.sync import sync_to_async
@@ -25,7 +25,14 @@ from django.db import connections, transaction
 from django.utils.module_loading import import_string, module_has_submodule
 
 from coord.client.config.credentials import Access
-from coord.django.commits import enqueue_at_commit, is_forbidden, on_commit, open_transaction
+from coord.django.commits import (
+    enqueue_at_commit,
+    find_other_transaction,
+    is_forbidden,
+    on_commit,
+    open_transaction,
+    write_row_at_commit,
+)
 from coord.django.databases import databases_of, mode_of, prepare_sqlite
 from coord.django.deferred_jobs import has_order
 from coord.django.framework import (
@@ -267,11 +274,15 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         app = self.app
         databases = () if shared.mode == "immediate" else shared.databases
         using = open_transaction(databases, skip_tests=app._is_borrowed)
+        if using is None and body_here.get() is None:
+            using = find_other_transaction(databases)
         # A durable function records the enqueue in its journal, and so bypasses the outbox.
         is_recorded = using is None and body_here.get() is not None
         if shared.mode == "outbox" and not is_recorded:
             if using is None and is_forbidden(databases[0]):
                 return self._enqueue_without_database(task, args, kwargs)
+            if using is not None and using not in databases:
+                return self._add_to_outbox_after(using, task, args, kwargs)
             return self.add_to_outbox(task, args, kwargs, using or databases[0])[1]
         call = self._dated_call(task, args, kwargs)
         if using is None:
@@ -288,6 +299,15 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         check_and_encode_row(app, uuid.uuid4().hex, app._new_jobs([call])[0])
         return self.enqueued(task, call, app.enqueue(call).id)
 
+    def _add_to_outbox_after(self, using: str, task: Any, args: Any, kwargs: Any) -> Any:
+        """Add a task to the first outbox when `using`, a database without one, has committed."""
+        self._check_own_space()
+        call = self._dated_call(task, args, kwargs)
+        row_id = uuid.uuid4().hex
+        write = partial(self._add_row, task, call, row_id, self.outbox_databases[0])
+        write_row_at_commit(self.app, call, row_id, using, write)
+        return self._new_result(task, call, row_id)
+
     def add_to_outbox(
         self, task: Any, args: Any, kwargs: Any, using: str
     ) -> tuple[Pending[Any], Any]:
@@ -298,9 +318,12 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
                 another backend.
         """
         self._check_own_space()
+        return self._add_row(task, self._dated_call(task, args, kwargs), uuid.uuid4().hex, using)
+
+    def _add_row(
+        self, task: Any, call: Call[Any], row_id: str, using: str
+    ) -> tuple[Pending[Any], Any]:
         app = self.app
-        call = self._dated_call(task, args, kwargs)
-        row_id = uuid.uuid4().hex
         is_outbox_mode = bool(self.outbox_databases)
         sent = call.with_headers({ROW_ID: row_id}) if is_outbox_mode else call
         pending = Outbox(app).add(connections[using], sent, row_id=row_id)

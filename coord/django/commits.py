@@ -26,7 +26,9 @@ from coord.workers.jobs.operations.ids import is_row_id, wait_for_row_job
 from coord.workers.outbox.applying import applied_rows, apply_operation
 from coord.workers.outbox.outbox import RELAY_WAIT_MS
 from coord.workers.outbox.receipts import enqueue_rows, lookup_ms
+from coord.workers.outbox.restrictions import check_and_encode_row
 from coord.workers.outbox.rows import OperationRow, Row, is_applied
+from coord.workers.outbox.transactions import transaction_of
 lazy from coord.workers.app.operations import Operation, SignalJob
 
 _LATEST_US = 1 << 62  # what has just been committed gives way to no row of an outbox
@@ -41,6 +43,29 @@ def open_transaction(aliases: Sequence[str], *, skip_tests: bool = False) -> str
         if any(not (skip_tests and block._from_testcase) for block in blocks):
             return alias
     return None
+
+
+def find_other_transaction(aliases: Sequence[str]) -> str | None:
+    """Return a database that is within `atomic`, if none of `aliases` is; ignore a test's block."""
+    if not aliases or open_transaction(aliases, skip_tests=True):
+        return None
+    connected = [connection.alias for connection in connections.all(initialized_only=True)]
+    return open_transaction(connected, skip_tests=True)
+
+
+def write_row_at_commit(
+    app: App, call: Call[Any], row_id: str, using: str, write: Callable[[], object]
+) -> None:
+    """Call `write`, which adds a call to the outbox, after a database without one has committed.
+
+    Raises:
+        Misuse: the outbox would refuse the call.
+    """
+    refuse_in_body("this transaction")
+    (new,) = app._new_jobs([call])
+    check_and_encode_row(app, row_id, new)
+    transaction_of(connections[using]).note_job(app.places.space, row_id, new)
+    on_commit(app, write, using)
 
 
 def is_forbidden(alias: str) -> bool:
@@ -84,6 +109,7 @@ def enqueue_at_commit(
     with Sending([call]).within(app.hooks) as calls:
         (new,) = app._new_jobs(calls)
     check_job(new.job)
+    transaction_of(connections[using]).note_job(app.places.space, row_id, new)
 
     async def enqueue() -> None:
         row = Row(row_id, _LATEST_US, new)

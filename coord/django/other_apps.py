@@ -17,7 +17,7 @@ from django.apps import apps
 from django.conf import settings
 from django.db import DatabaseError, connections, transaction
 
-from coord.django.commits import open_transaction
+from coord.django.commits import find_other_transaction, open_transaction
 from coord.django.databases import databases_of, mode_of
 from coord.django.deferred_jobs import choose_database, defer, defer_to_commit, follows_rows
 from coord.django.shortcut import wait_for_left_signals
@@ -104,7 +104,7 @@ def _choose_route(app: App, calls: Sequence[Call[Any]]) -> tuple[str, str] | Non
     share_outboxes(app)
     if using in _relayed_databases(app) or _is_known_to_be_relayed(app, using):
         return "outbox", using
-    is_open = open_transaction([using], skip_tests=True)
+    is_open = open_transaction([using], skip_tests=True) or find_other_transaction([using])
     return ("on_commit", using) if is_open else None
 
 

@@ -9,8 +9,8 @@ has a unique key or an order key. The later rows of its transaction then follow 
 During an outage, only the first request in each process waits for the cluster.
 
 A call that a restricted outbox refuses is made after the commit. It first waits up to 10 s for the
-relay to enqueue the earlier jobs of its transaction. A start or a signal outside a transaction
-waits as long for a signal that its own connection has left to the relay.
+relay to enqueue the earlier jobs of its transaction. A start, a signal or a change of a schedule
+outside a transaction waits as long for a signal or change that its connection left to the relay.
 """
 
 import asyncio
@@ -45,6 +45,7 @@ from coord.workers.outbox.rows import (
     is_applied,
     short_hash,
 )
+from coord.workers.outbox.transactions import transaction_of
 lazy from coord.workers.app.operations import SignalJob, SignalOrStart
 
 SHORTCUT_S = 0.25  # the longest that a request waits for the cluster
@@ -73,7 +74,7 @@ def take_shortcut(
     batch = _batches.get(connection := connections[using])
     if batch is None or not batch.takes(app):
         batch = _batches[connection] = _Batch(app, using)
-    batch.ids[row_id] = is_ordered
+    batch.ids[row_id] = is_ordered or transaction_of(connection).has_cancellation
 
     def committed() -> None:
         if row_id in (job_ids := batch.send()) and then is not None:
@@ -102,7 +103,7 @@ def pop_last_left_row(app: App, using: str, transaction_id: str) -> str:
 
 
 def wait_for_left_signals(app: App) -> None:
-    """Keep an immediate call from overtaking the signals that this thread has committed."""
+    """Keep an immediate call from overtaking the signals and changes that this thread committed."""
     for connection in connections.all(initialized_only=True):
         left_app, row_id = _left_signals.get(connection, (None, ""))
         if left_app is not app or is_forbidden(connection.alias):
@@ -111,7 +112,7 @@ def wait_for_left_signals(app: App) -> None:
         is_waiting = _select(connection.alias, Table().read(1), [row_id])
         if is_waiting and not app.wait(wait_for_relay(app, row_id)):
             log.warning(
-                "later signals can overtake the outbox row %s; see `coord outbox status`", row_id
+                "later calls can overtake the outbox row %s; see `coord outbox status`", row_id
             )
         del _left_signals[connection]
 
@@ -179,7 +180,7 @@ class _Batch:
             _left_to_relay[connection] = app, in_order[-1].transaction
             _last_left_ids[connection] = in_order[-1].id
         for row in in_order:
-            if row.id not in outcomes and _signals_job(row):
+            if row.id not in outcomes and _must_not_be_overtaken(row):
                 _left_signals[connection] = app, row.id
         return outcomes
 
@@ -194,8 +195,13 @@ class _Batch:
         return [row_id for (row_id,) in _select(self._using, query, [*values, *keys])]
 
 
-def _signals_job(row: AnyRow) -> bool:
-    return isinstance(row, OperationRow) and isinstance(row.operation, SignalJob | SignalOrStart)
+def _must_not_be_overtaken(row: AnyRow) -> bool:
+    """Tell whether a row signals a job or changes a schedule, where the order of calls matters."""
+    if not isinstance(row, OperationRow):
+        return False
+    return (
+        isinstance(row.operation, SignalJob | SignalOrStart) or row.operation.changed_schedule != ""
+    )
 
 
 async def _apply(store: JobStore, committed: _Committed) -> dict[str, Outcome]:

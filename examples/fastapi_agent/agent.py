@@ -27,7 +27,6 @@ class Chat(Base):
     id: Mapped[int] = mapped_column(primary_key=True)
     customer: Mapped[str]
     job_id: Mapped[str] = mapped_column(default="")
-    is_cancelled: Mapped[bool] = mapped_column(default=False)
 
 
 @dataclass
@@ -79,15 +78,8 @@ async def run_tool(flow: AsyncFlow, tool: model.ToolCall) -> str:
     return await model.use_tool(tool, idempotency_key=flow.key)
 
 
-async def is_cancelled(chat_id: int) -> bool:
-    async with sessions() as session:
-        return (await session.get_one(Chat, chat_id)).is_cancelled
-
-
 @app.job(retry_for="10m")
-async def support(flow: AsyncFlow, chat_id: int, customer: str, request: str) -> str | None:
-    if await flow.step(is_cancelled, chat_id):
-        return None
+async def support(flow: AsyncFlow, customer: str, request: str) -> str:
     history = [request]
     for turn in range(TURNS_MAX):
         call = await ask_model.enqueue_async(customer, history)

@@ -16,7 +16,6 @@ from typing import Annotated
 from agent import Base, Chat, Notice, app, engine, outbox, sessions, support
 from fastapi import Cookie, Depends, FastAPI, Header, HTTPException
 from fastapi.responses import FileResponse, StreamingResponse
-from sqlalchemy import update
 
 from coord import Refused, Unavailable
 from coord.workers import AsyncJobHandle, JobFailed, NotRelayed, UnknownJob
@@ -66,7 +65,7 @@ async def start_chat(request: str, customer: Customer) -> int:
     async with sessions.begin() as session:
         session.add(chat)
         await session.flush()  # assigns chat.id
-        chat.job_id = (await outbox.add_async(session, support.call(chat.id, customer, request))).id
+        chat.job_id = (await outbox.add_async(session, support.call(customer, request))).id
         return chat.id
 
 
@@ -85,7 +84,7 @@ async def follow_to_end(job_id: str, notice_offset: int, token_offset: int) -> A
         job = await app.handle_async(job_id)
         async for event in follow(job, notice_offset, token_offset):
             yield event
-        state = "cancelled" if await job.result() is None else "done"
+        state = "done"
     except (NotRelayed, Unavailable) as error:
         # A browser reconnects after an incomplete response, but not after an error status.
         log.warning("cannot follow a chat now: %s", error)
@@ -98,7 +97,7 @@ async def follow_to_end(job_id: str, notice_offset: int, token_offset: int) -> A
 
 
 async def follow(
-    job: AsyncJobHandle[str | None], notice_offset: int, token_offset: int
+    job: AsyncJobHandle[str], notice_offset: int, token_offset: int
 ) -> AsyncIterator[str]:
     async for item in job.stream(kind=Notice, offset=notice_offset):
         notice = item.value
@@ -130,8 +129,6 @@ async def answer(chat: OwnChat, turn: int, allow: bool) -> None:
 
 @web.post("/chats/{chat_id}/cancel", status_code=204)
 async def cancel(chat: OwnChat) -> None:
-    async with sessions.begin() as session:
-        await session.execute(update(Chat).filter_by(id=chat.id).values(is_cancelled=True))
-    with suppress(UnknownJob):  # still in the outbox, or long finished
-        job = await app.handle_async(chat.job_id)
-        await job.cancel()
+    with suppress(UnknownJob):  # long finished
+        jobs = await app.store()
+        await jobs.cancel(chat.job_id)

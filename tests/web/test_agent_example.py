@@ -190,7 +190,7 @@ def test_a_chat_that_is_cancelled_in_the_outbox_never_calls_the_model(site, endp
     chat = site.start_chat()
     site.post(f"{chat}/cancel")
     with App(endpoints) as app:
-        assert not any(app.jobs.counts("default").values())
+        assert len([*app.jobs.every("default", State.CANCELLED)]) == 1
     site.start_worker()
     assert list(site.follow(chat)) == [{"end": "cancelled"}]
 

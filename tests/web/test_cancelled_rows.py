@@ -2,13 +2,19 @@
 
 import subprocess
 import sys
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from contextvars import Context
 
 import pytest
+from sqlalchemy import NullPool, create_engine
+from sqlalchemy.orm import Session
 
-from coord.workers import App, State, UnknownJob
+from coord import Misuse
+from coord.workers import App, State, Unique, UnknownJob
 from coord.workers.app import job_lookup
 from coord.workers.outbox.databases import connector
+from tests.web.outbox_shop import DRIVERS
 
 pytestmark = pytest.mark.integration
 ON_SQLITE = pytest.mark.parametrize("shop", ["sqlite"], indirect=True)
@@ -83,3 +89,48 @@ def test_the_command_reads_the_outbox_of_its_application(shop, environment, tmp_
     printed = cancel("-A", "named", "--tag", "acme").stdout + cancel("-A", "named", rows[1]).stdout
     assert all(shop.outbox.find(row) in printed for row in rows)
     assert (shop.relay.run_once(), shop.orders()) == (2, [])
+
+
+@pytest.mark.parametrize("shop", ["sqlite", "postgresql"], indirect=True)
+def test_a_job_is_replaced_only_if_the_session_commits(shop):
+    remind = shop.ship.options(unique=Unique(key="booking"))
+    with session_of(shop) as session:
+        old = shop.outbox.add(session, remind.call(1)).id
+        session.commit()
+        shop.relay.run_once()
+        for order, end in (2, session.rollback), (3, session.commit):
+            assert shop.orders() == [1]
+            shop.outbox.cancel(session, old)
+            new = shop.outbox.add(session, remind.call(order))
+            end()
+            with pytest.raises(Misuse, match="only the relay"):
+                new.enqueue()
+            shop.relay.run_once()
+    assert shop.orders() == [3]
+
+
+@pytest.mark.parametrize("shop", ["sqlite", "postgresql"], indirect=True)
+def test_cancelling_covers_the_rows_of_the_open_session(shop):
+    shop.outbox.configure(database=shop.url)
+    tagged = shop.ship.options(tags="acme")
+    with session_of(shop) as session:
+        shop.outbox.add(session, tagged.call(0))
+        session.rollback()
+        shop.outbox.add(session, tagged.call(1))
+        by_id = shop.outbox.add(session, shop.ship.call(2)).id
+        with ThreadPoolExecutor() as other_request:
+            assert not other_request.submit(
+                Context().run, shop.app.jobs.cancel_tagged, "acme"
+            ).result()
+        assert len(shop.app.jobs.cancel_tagged("acme")) == 1
+        assert shop.app.jobs.cancel(by_id) is State.CANCELLED
+        shop.outbox.add(session, tagged.call(3))
+        session.commit()
+    assert (shop.relay.run_once(), shop.orders()) == (3, [3])
+
+
+@contextmanager
+def session_of(shop):
+    engine = create_engine(shop.by(DRIVERS[shop.url.partition(":")[0]]), poolclass=NullPool)
+    with Session(engine) as session:
+        yield session

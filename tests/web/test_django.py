@@ -23,9 +23,11 @@ def test_a_task_is_a_job_like_any_other(manage, tmp_path):
     assert "Ran 43 tests" in (tmp_path / "log").read_text()
 
 
-def test_starts_and_signals_follow_transactions(manage, tmp_path):
-    manage("test", "shop.operation_cases")
-    assert "Ran 19 tests" in (tmp_path / "log").read_text()
+@pytest.mark.parametrize("database", ["sqlite", "postgresql"])
+def test_starts_and_signals_follow_transactions(manage, server, tmp_path, database):
+    port = "" if database == "sqlite" else str(server(database).port)
+    manage("test", "--noinput", "shop.operation_cases", POSTGRES_PORT=port)
+    assert "Ran 38 tests" in (tmp_path / "log").read_text()
 
 
 def test_a_data_migration_can_enqueue_and_an_earlier_enqueue_names_the_remedy(start, tmp_path):

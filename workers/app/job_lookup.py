@@ -12,7 +12,7 @@ from coord.workers.functions.context import refuse_in_body
 from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.jobs.errors import NotRelayed, UnknownJob
 from coord.workers.jobs.job import JobId, JobOutcome
-from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
+from coord.workers.jobs.queries.uncommitted import list_own_jobs, refuse_uncommitted
 from coord.workers.jobs.states import State
 lazy from coord.workers.jobs.operations import ids
 lazy from coord.workers.jobs.operations.ids import ROW_WAIT_MS
@@ -61,7 +61,15 @@ async def resolve_id(app: AppBase, given: JobId | str, *, needs_job: bool) -> Jo
 
 
 async def read_outboxes(app: AppBase, wanted: RowFilter) -> list[OutboxRead]:
-    """Find the selected jobs in each outbox of an application, or say why it cannot be read."""
+    """Find the selected jobs in the caller's open transactions, and in each outbox."""
+    own_jobs = list_own_jobs(app.places.space)
+    own_read = OutboxRead(
+        "", {row: new for row, new in own_jobs.items() if wanted.matches(row, new)}
+    )
+    return [own_read, *await _read_tables(app, wanted)]
+
+
+async def _read_tables(app: AppBase, wanted: RowFilter) -> list[OutboxRead]:
     if (kit := app._kit_outboxes) is not None:
         return cast("list[OutboxRead]", await kit.read_waiting(wanted))
     # A relay may know the database of an outbox that names none.

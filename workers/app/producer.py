@@ -27,7 +27,7 @@ from msgspec.structs import replace
 
 from coord.aliases import Duration, to_seconds
 from coord.errors import ErrorCode, Misuse, Unavailable
-from coord.workers.app.base import AppBase
+from coord.workers.app.stores import Stores
 from coord.workers.codecs.chain import run_without_blocking
 from coord.workers.functions.context import DurableContext, body_here, job_here, refuse_in_body
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
@@ -36,7 +36,7 @@ from coord.workers.jobs.fields.headers import SCHEDULE_RULE, SCHEDULED_CALLER, S
 from coord.workers.jobs.job import JobId
 lazy from coord.client.concurrency.event_loop import refuse_to_stop_loop
 lazy from coord.workers.app import operations
-lazy from coord.workers.app.django_setup import BuildOperation, find_transaction_support
+lazy from coord.workers.app.django_setup import find_transaction_support
 lazy from coord.workers.app.job_lookup import RowHandle, read_outboxes, resolve_id
 lazy from coord.workers.flows.foreseen_waits import signal_names
 lazy from coord.workers.flows.plaintext import find_if_allowed
@@ -110,7 +110,7 @@ async def _with_held_legacy_key(store: JobStore, new_job: NewJob) -> NewJob:
     return (await with_held_legacy_keys(store.job_space, [new_job]))[0]
 
 
-class Producer(AppBase):
+class Producer(Stores):
     """The methods of `App` that enqueue jobs and return handles and results."""
 
     _has_warned = False
@@ -586,16 +586,6 @@ class Producer(AppBase):
         """Like `_enqueue_with_transaction`, on an event loop."""
         django = find_transaction_support()
         return await django.enqueue_with_transaction_async(self, calls) if django else []
-
-    def _defer(self, build: BuildOperation) -> str:
-        """Attach an operation to Django's open transaction; return its row's ID, or else ""."""
-        django = find_transaction_support()
-        return django.defer_operation(self, build) if django else ""
-
-    async def _defer_async(self, build: BuildOperation) -> str:
-        """Like `_defer`, on an event loop."""
-        django = find_transaction_support()
-        return await django.defer_operation_async(self, build) if django else ""
 
     def _make_row_handle[R](self, call: Call[R], row_id: str) -> AsyncJobHandle[R]:
         """Return the handle of a job that waits for a commit or a relay."""

@@ -2,10 +2,12 @@
 
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from typing import Any, Unpack, cast
 lazy from zoneinfo import ZoneInfo
 
 from attrs import evolve
+from msgspec.structs import asdict
 
 from coord.errors import Misuse
 from coord.workers.app.stores import Stores
@@ -13,6 +15,7 @@ from coord.workers.functions.context import refuse_in_body
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks
 from coord.workers.jobs.fields.headers import TRACE_HEADERS
+lazy from coord.workers.app import operations
 lazy from coord.workers.declarations.store import ManifestStore
 lazy from coord.workers.functions.call import Call, apply_enqueue_hooks, refuse_non_calls
 lazy from coord.workers.functions.catalog import Application, Catalog
@@ -20,7 +23,13 @@ lazy from coord.workers.functions.foreign_tasks import is_job_function, job_type
 lazy from coord.workers.pipelines.spec import Pipeline
 lazy from coord.workers.reconcile.kind import Definition
 lazy from coord.workers.reconcile.plan import Change
-lazy from coord.workers.reconcile.reconciler import Collected, collect, collecting, log_drift
+lazy from coord.workers.reconcile.reconciler import (
+    Collected,
+    collect,
+    collecting,
+    is_collecting,
+    log_drift,
+)
 lazy from coord.workers.schedules.job_keys import with_key_headers
 lazy from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
 lazy from coord.workers.schedules.setting_types import ScheduleSettings
@@ -49,8 +58,8 @@ class Schedules(Stores):
     ) -> int:
         """Enqueue a call, or start a pipeline, whenever it is due.
 
-        This writes to the cluster immediately. For a schedule that is fixed in your code, use
-        `periodic` instead.
+        This writes to the cluster immediately, or at the commit if Django has an open transaction.
+        For a schedule that is fixed in your code, use `periodic` instead.
 
         You can call this at every startup. It updates only the settings that differ from the
         previous call, so manual edits, pauses and removals are kept. If both the code and a person
@@ -72,32 +81,18 @@ class Schedules(Stores):
             settings: `overlap`, `jitter`, `calendar` and others, as for `ScheduleStore.edit`.
 
         Returns:
-            The current revision of the schedule. It is 0 inside `applying`, and for a schedule that
-            stays removed.
+            The current revision of the schedule. It is 0 inside `applying` or Django's `atomic`,
+            and for a schedule that stays removed.
 
         Raises:
             Misuse: the schedule is invalid, or would never be due; nothing was changed.
         """
         refuse_in_body("app.schedule()")
-        manifests = await self._manifests()
-        call_or_pipeline = call_or_pipeline_of(call)
-        definition = await self._definition(
-            manifests,
-            name,
-            when,
-            call_or_pipeline,
-            str(zone),
-            by=by,
-            why=why,
-            overwrite=overwrite,
-            **settings,
-        )
-        # A program calls this at every start, often as an enqueuer.
-        definition = evolve(definition, may_keep_older_defaults=True)
-        if collect(definition):
+        request = name, when, call_or_pipeline_of(call), str(zone), by, why, overwrite, settings
+        build = partial(self._build_declaration, *request)
+        if not is_collecting() and await self._defer_async(build):
             return 0
-        await manifests.reconciler.declare(evolve(definition, recreates=bool(by)))
-        return (await manifests.schedules.context.read(name))[1]
+        return await self._declare_schedule(*request)
 
     def schedule(
         self,
@@ -113,8 +108,8 @@ class Schedules(Stores):
     ) -> int:
         """Enqueue a call, or start a pipeline, whenever it is due.
 
-        This writes to the cluster immediately. For a schedule that is fixed in your code, use
-        `periodic` instead.
+        This writes to the cluster immediately, or at the commit if Django has an open transaction.
+        For a schedule that is fixed in your code, use `periodic` instead.
 
         You can call this at every startup. It updates only the settings that differ from the
         previous call, so manual edits, pauses and removals are kept. If both the code and a person
@@ -136,18 +131,58 @@ class Schedules(Stores):
             settings: `overlap`, `jitter`, `calendar` and others, as for `ScheduleStore.edit`.
 
         Returns:
-            The current revision of the schedule. It is 0 inside `applying`, and for a schedule that
-            stays removed.
+            The current revision of the schedule. It is 0 inside `applying` or Django's `atomic`,
+            and for a schedule that stays removed.
 
         Raises:
             Misuse: the schedule is invalid, or would never be due; nothing was changed.
         """
         refuse_in_body("app.schedule()")
-        return self.wait(
-            self.schedule_async(
-                name, when, call, zone=zone, by=by, why=why, overwrite=overwrite, **settings
-            )
+        request = name, when, call_or_pipeline_of(call), str(zone), by, why, overwrite, settings
+        if not is_collecting() and self._defer(partial(self._build_declaration, *request)):
+            return 0
+        return self.wait(self._declare_schedule(*request))
+
+    async def _declare_schedule(
+        self,
+        name: str,
+        when: When,
+        call: Call[Any] | Pipeline,
+        zone: str,
+        by: str,
+        why: str,
+        overwrite: bool,
+        settings: Mapping[str, Any],
+    ) -> int:
+        """Do `schedule` immediately."""
+        manifests = await self._manifests()
+        definition = await self._definition(
+            manifests, name, when, call, zone, by=by, why=why, overwrite=overwrite, **settings
         )
+        # A program calls this at every start, often as an enqueuer.
+        definition = evolve(definition, may_keep_older_defaults=True)
+        if collect(definition):
+            return 0
+        await manifests.reconciler.declare(evolve(definition, recreates=bool(by)))
+        return (await manifests.schedules.context.read(name))[1]
+
+    async def _build_declaration(
+        self,
+        name: str,
+        when: When,
+        call: Call[Any] | Pipeline,
+        zone: str,
+        by: str,
+        why: str,
+        overwrite: bool,
+        settings: Mapping[str, Any],
+    ) -> operations.Operation:
+        """Build the operation that does `schedule` after a commit."""
+        schedule, stated = self._build_schedule(name, when, call, zone, settings)
+        saving = operations.save_schedule(
+            self, schedule, stated, by, why or settings.get("note", "")
+        )
+        return operations.DeclareSchedule(**asdict(saving), overwrite=overwrite)
 
     @contextmanager
     def applying(

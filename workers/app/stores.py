@@ -25,8 +25,10 @@ lazy from coord.recipes.blocking_proxy import BlockingProxy, face, wrap
 lazy from coord.workers import blocking
 lazy from coord.workers.app import operations
 lazy from coord.workers.app.body_guard import changing_methods
+lazy from coord.workers.app.django_setup import BuildOperation, find_transaction_support
 lazy from coord.workers.flows.store import FlowStore
 lazy from coord.workers.gates.store import GateStore
+lazy from coord.workers.jobs.queries.uncommitted import refuse_uncommitted_change
 lazy from coord.workers.limits.quotas.store import QuotaStore
 lazy from coord.workers.limits.store import LimitStore
 lazy from coord.workers.pipelines.building.stages import with_codecs, with_hooks
@@ -95,6 +97,16 @@ class Stores(AppBase):
             else with_codecs(pipeline, self.codecs, plain_result_names)
         )
 
+    def _defer(self, build: BuildOperation) -> str:
+        """Attach an operation to Django's open transaction; return its row's ID, or else ""."""
+        django = find_transaction_support()
+        return django.defer_operation(self, build) if django else ""
+
+    async def _defer_async(self, build: BuildOperation) -> str:
+        """Like `_defer`, on an event loop."""
+        django = find_transaction_support()
+        return await django.defer_operation_async(self, build) if django else ""
+
     def _get_blocking_store(
         self, store_type: Callable[..., object], **options: object
     ) -> BlockingProxy:
@@ -127,6 +139,21 @@ _OPERATIONS = {
 """The methods that follow Django's transactions, each with its function in `operations`."""
 
 
+_SCHEDULE_CHANGES = (
+    "set", "edit", "update", "duplicate", "pause", "resume", "skip", "unskip", "remove", "undo",
+    "forget",
+)  # fmt: skip
+"""The methods that change one schedule. They follow Django's transactions too."""
+
+
+def _defer_call(proxy: BlockingProxy, build: BuildOperation) -> str:
+    """Attach a proxy's call to Django's open transaction; return its row's ID, or else ""."""
+    app = vars(proxy)["_app"]
+    # The proxy refuses a call in a durable function's body, and one that would leave a test kit.
+    leaves_kit = vars(proxy)["_cluster_of"] is not None and app._is_borrowed
+    return "" if leaves_kit or body_here.get() is not None else str(app._defer(build))
+
+
 def _follow_transaction(method: Callable[..., Any], builder: str) -> Callable[..., Any]:
     """Return a proxy's method that waits for the commit if Django has an open transaction."""
 
@@ -139,13 +166,52 @@ def _follow_transaction(method: Callable[..., Any], builder: str) -> Callable[..
             del arguments["self"]
             return getattr(operations, builder)(app, **arguments)
 
-        # `method` refuses a call in a durable function's body, and one that would leave a test kit.
-        leaves_kit = vars(self)["_cluster_of"] is not None and app._is_borrowed
-        if body_here.get() is None and not leaves_kit and (row_id := app._defer(build)):
+        if row_id := _defer_call(self, build):
             return None if method.__name__ == "signal" else row_id
         return method(self, *args, **kwargs)
 
     return change
+
+
+def _follow_with_schedule(method: Callable[..., Any], name: str) -> Callable[..., Any]:
+    """Like `_follow_transaction`, for a change of one schedule. A deferred change returns 0."""
+
+    @functools.wraps(method)
+    def change(self: BlockingProxy, /, *args: Any, **kwargs: Any) -> Any:
+        build = functools.partial(operations.change_schedule, vars(self)["_app"])
+        if not _defer_call(self, functools.partial(build, name, *args, **kwargs)):
+            return method(self, *args, **kwargs)
+        # The change stops the runs after it has its receipt, so a crash could come between them.
+        if kwargs.get("stop_runs"):
+            schedule = args[0] if args else kwargs["name"]
+            _defer_call(self, functools.partial(build, "stop_runs", schedule))
+        return 0
+
+    return change
+
+
+def _refuse_outdated_schedule(method: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a proxy's method that refuses a schedule whose change still waits for a commit."""
+
+    @functools.wraps(method)
+    def use(self: BlockingProxy, /, *args: Any, **kwargs: Any) -> Any:
+        refuse_uncommitted_change(args[0] if args else kwargs.get("name", ""))
+        return method(self, *args, **kwargs)
+
+    return use
+
+
+def _wrap_schedule_methods(
+    store: type, changes: Mapping[str, Callable[..., Any]]
+) -> dict[str, Callable[..., Any]]:
+    """Return the methods that name one schedule, made aware of Django's transactions."""
+    methods = {name: _follow_with_schedule(changes[name], name) for name in _SCHEDULE_CHANGES}
+    for name, method in inspect.getmembers(store, inspect.iscoroutinefunction):
+        takes_name = [*inspect.signature(method).parameters][1:2] == ["name"]
+        is_deferred = name in methods or name in _OPERATIONS["ScheduleStore"]
+        if takes_name and not is_deferred and not name.startswith("_"):
+            methods[name] = _refuse_outdated_schedule(changes.get(name, getattr(face(store), name)))
+    return methods
 
 
 def _find_signal_warning(app: Any, arguments: Mapping[str, Any]) -> str:
@@ -211,6 +277,8 @@ def _define_guarded_proxy(store: type) -> type[BlockingProxy]:
     changes = {name: guard_change(name) for name in changing_methods(store)}
     builders = {**_OPERATIONS.get(base.__name__, {}) for base in store.__mro__}
     changes |= {name: _follow_transaction(changes[name], to) for name, to in builders.items()}
+    if "unskip" in changes:  # a store of schedules
+        changes |= _wrap_schedule_methods(store, changes)
     if "signal_or_start" in changes:  # a store of jobs
         changes |= {name: check_signal(name) for name in ("signal", "signal_or_start")}
     waits = {name: guard_wait(name) for name in ("wait", "endings") if hasattr(base_proxy, name)}

@@ -22,7 +22,8 @@ class OutboxRead(msgspec.Struct, frozen=True):
     """What was found in one outbox.
 
     Attributes:
-        name: the name under which relays report on the outbox: TABLE or TABLE@DATABASE.
+        name: the name under which relays report on the outbox: TABLE or TABLE@DATABASE. It is
+            "" for the rows of the caller's open transactions.
         jobs: the jobs of the selected rows, by row ID. A relay may have enqueued some already.
         failure: why the outbox could not be read; "" if it was.
     """

@@ -96,6 +96,7 @@ class Pending[R]:
     _time_us: int = field(default=0, repr=False)
     _table: Table = field(factory=Table, repr=False)
     _database: Any = field(default=None, repr=False)
+    _follows_cancellation: bool = field(default=False, repr=False)
 
     async def enqueue_async(
         self, database: Any = None, *, read_row: bool = True
@@ -160,9 +161,10 @@ class Pending[R]:
 
     def _choose_database(self, database: Any, *, read_row: bool) -> Any:
         """Return the database from which to read the row; None if it cannot or need not be read."""
-        if order_limit(self._new.job):
-            detail = "only the relay can enqueue a row with an order key; call relay.wake() instead"
-            raise Misuse(detail)
+        job = self._new.job
+        if order_limit(job) or (job.unique and self._follows_cancellation):
+            key = "an order key" if order_limit(job) else "a unique key after outbox.cancel"
+            raise Misuse(f"only the relay can enqueue a row with {key}; call relay.wake() instead")
         return (self._database if database is None else database) if read_row else None
 
     def _read_row(self, database: Any) -> Row | None:
@@ -356,6 +358,7 @@ class Outbox:
             time_us = pending._time_us if keys_of(new_job) else 0
             with self._explaining_missing_table(connection):
                 execute(connection, *self._insert(connection, pending.id, text, time_us))
+            transaction.note_job(self.app.places.space, pending.id, new_job)
         return self._finish_add(pending, original_connection, connection, database_of(connection))
 
     async def add_async[R](self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
@@ -393,6 +396,7 @@ class Outbox:
                 await execute_async(
                     connection, *self._insert(connection, pending.id, text, time_us)
                 )
+            transaction.note_job(self.app.places.space, pending.id, new_job)
         return self._finish_add(
             pending, original_connection, connection, await database_of_async(connection)
         )
@@ -490,6 +494,39 @@ class Outbox:
         """
         building = self._build_signal(job, name, value, by, idempotency_key)
         return await self._add_operation_async(connection, "signal_async", building)
+
+    def cancel(
+        self, connection: Any, job: str, reason: str = "", *, now: bool = False, by: str = ""
+    ) -> None:
+        """Cancel a job if the transaction commits; see `JobStore.cancel`.
+
+        `job` is the ID of a job or of its row. The job can still start until a relay has applied
+        the cancellation. Nothing happens if the job has ended, or its result has expired.
+
+        Raises:
+            Misuse: the ID is malformed, or the outbox is restricted. Nothing was written.
+            Refused: a worker of an earlier release is running. Nothing was written.
+            Exception: whatever the database raises.
+        """
+        self._add_operation(
+            connection, "cancel", operations.cancel_job(job, reason, now=now, by=by)
+        )
+
+    async def cancel_async(
+        self, connection: Any, job: str, reason: str = "", *, now: bool = False, by: str = ""
+    ) -> None:
+        """Cancel a job if the transaction commits; see `JobStore.cancel`.
+
+        `job` is the ID of a job or of its row. The job can still start until a relay has applied
+        the cancellation. Nothing happens if the job has ended, or its result has expired.
+
+        Raises:
+            Misuse: the ID is malformed, or the outbox is restricted. Nothing was written.
+            Refused: a worker of an earlier release is running. Nothing was written.
+            Exception: whatever the database raises.
+        """
+        building = operations.cancel_job(job, reason, now=now, by=by)
+        await self._add_operation_async(connection, "cancel_async", building)
 
     def signal_pipeline(
         self,
@@ -652,6 +689,7 @@ class Outbox:
             returns=call.returns,
             time_us=time_us,
             table=self.table,
+            follows_cancellation=transaction.has_cancellation,
         )
         return pending, text
 
@@ -688,13 +726,15 @@ class Outbox:
             operation = self.app.wait(self._check(building))
         return self._write_operation(connection, operation)
 
-    def _write_operation(self, given: Any, operation: operations.Operation) -> str:
+    def _write_operation(
+        self, given: Any, operation: operations.Operation, row_id: str = ""
+    ) -> str:
         connection = resolve_connection(given, self.table.name)
-        row_id = uuid.uuid4().hex
+        row_id = row_id or uuid.uuid4().hex
         with self._explaining_missing_table(connection):
             if dialect_of(connection) == "sqlite":
                 execute(connection, self.table.clock("sqlite"))
-            text = self._encode_operation(connection, operation)
+            text = self._encode_operation(connection, row_id, operation)
             execute(connection, *self._insert(connection, row_id, text))
         if (kit := self.app._kit_outboxes) is not None:
             kit.note_row(self, given, connection, database_of(connection), row_id)
@@ -712,7 +752,7 @@ class Outbox:
         with self._explaining_missing_table(connection):
             if dialect_of(connection) == "sqlite":
                 await execute_async(connection, self.table.clock("sqlite"))
-            text = self._encode_operation(connection, operation)
+            text = self._encode_operation(connection, row_id, operation)
             await execute_async(connection, *self._insert(connection, row_id, text))
         if (kit := self.app._kit_outboxes) is not None:
             kit.note_row(self, given, connection, await database_of_async(connection), row_id)
@@ -727,9 +767,13 @@ class Outbox:
             raise Misuse(reason)
         return await check_operation(self.app, operation)
 
-    def _encode_operation(self, connection: Any, operation: operations.Operation) -> str:
+    def _encode_operation(
+        self, connection: Any, row_id: str, operation: operations.Operation
+    ) -> str:
         transaction = transaction_of(connection)
         transaction.has_keys = True
+        transaction.has_cancellation |= isinstance(operation, operations.CancelJob)
+        transaction.note_job(self.app.places.space, row_id, operation.new_job)
         return encode_operation(operation, self.app.places.space, transaction.id)
 
     async def _build_signal(

@@ -3,6 +3,8 @@
 from collections.abc import Iterator
 from contextlib import closing
 
+from attrs import evolve
+
 from coord.workers.app.app import App
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
@@ -10,7 +12,16 @@ from coord.workers.jobs.operations.ids import is_row_id
 from coord.workers.jobs.waiting_rows import RowFilter
 from coord.workers.outbox.connection import TimedConnection
 from coord.workers.outbox.restrictions import refusal
-from coord.workers.outbox.rows import BATCH_ROWS, AnyRow, Table, decode_any_row, short_hash
+from coord.workers.outbox.rows import (
+    BATCH_ROWS,
+    AnyRow,
+    OperationRow,
+    Table,
+    decode_any_row,
+    decode_selected_rows,
+    short_hash,
+)
+lazy from coord.workers.app.operations import CancelJob
 
 
 def read_waiting_jobs(
@@ -27,6 +38,26 @@ def read_waiting_jobs(
             for row in _iter_rows(app, table, connection, wanted.row_id)
             if (new := row.new) and is_row_id(row.id) and wanted.matches(row.id, new)
         }
+
+
+def with_cancelled_jobs(
+    table: Table, connection: TimedConnection, rows: list[AnyRow]
+) -> list[AnyRow]:
+    """Give each cancellation its job, if that still waits, even outside this batch of rows."""
+    targets = {
+        row.id: row.operation.job
+        for row in rows
+        if isinstance(row, OperationRow) and isinstance(row.operation, CancelJob)
+    }
+    if not (row_ids := sorted(filter(is_row_id, {*targets.values()}))):
+        return rows
+    waiting = decode_selected_rows(connection.execute(table.read(len(row_ids)), row_ids))
+    return [
+        evolve(row, cancelled_job=target.new)
+        if isinstance(row, OperationRow) and (target := waiting.get(targets.get(row.id, "")))
+        else row
+        for row in rows
+    ]
 
 
 def _iter_rows(

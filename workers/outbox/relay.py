@@ -44,6 +44,7 @@ from coord.workers.outbox.applying import apply_rows
 from coord.workers.outbox.connection import GRACE_S, IDLE_FACTOR, TIMEOUT_S, TimedConnection
 from coord.workers.outbox.databases import connector, execute, identify_database, is_local_engine
 from coord.workers.outbox.outbox import DJANGO_REPORTS, Outbox, report_name
+from coord.workers.outbox.reading import with_cancelled_jobs
 from coord.workers.outbox.receipts import shorten_receipts
 from coord.workers.outbox.restrictions import operation_refusal, refusal, with_allowed_keys
 from coord.workers.outbox.rows import (
@@ -443,6 +444,7 @@ class Relay:
                 invalid[row_id] = row_or_reason
         self._set_aside(connection, invalid, now_us)
         rows = self._select_unblocked_rows(connection, rows, now_us)
+        rows = with_cancelled_jobs(table, connection, rows)
         if dialect == "sqlite":  # its one lock would hold up all writers while the cluster is down
             connection.commit()
         return rows

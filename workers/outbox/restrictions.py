@@ -22,7 +22,13 @@ from coord.workers.jobs.operations.ids import is_row_id
 from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.outbox.rows import decode_row, encode_row, keys_of
 from coord.workers.values.plain import to_plain
-lazy from coord.workers.app.operations import Operation, SignalJob, SignalOrStart
+lazy from coord.workers.app.operations import (
+    CancelJob,
+    LocalScheduleChange,
+    Operation,
+    SignalJob,
+    SignalOrStart,
+)
 
 FORMS_MAX = 256
 
@@ -84,11 +90,13 @@ def operation_refusal(app: App, row: str, operation: Operation) -> str:
     """
     if not is_row_id(row):  # it becomes part of a key
         return "its id is not 32 hexadecimal digits"
+    if isinstance(operation, LocalScheduleChange):
+        return f"{operation.title} needs the application"
     if (queues := app.outbox_queues) is None:
         return ""
     if isinstance(operation, SignalOrStart):
         return refusal(app, row, operation.new_job)
-    if isinstance(operation, SignalJob) and not is_row_id(operation.job):
+    if isinstance(operation, SignalJob | CancelJob) and not is_row_id(operation.job):
         queue = operation.job.rpartition(":")[0]
         is_allowed = best_match(queues, queue) is not None
         return "" if is_allowed else f"the queue {queue!r:.200} is not in outbox_queues"

@@ -6,7 +6,7 @@ from the lease and makes the pipeline live.
 """
 
 import logging
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from datetime import UTC, date, datetime, time
 from functools import partial
 from zoneinfo import ZoneInfo
@@ -20,7 +20,16 @@ from coord.protocol.requests import Compare, PutReply, RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.workers.gates.condition_reads import check_pipelines_exist
 from coord.workers.gates.condition_warnings import condition_warnings
-from coord.workers.gates.conditions import refuse_seconds, time_text, timeout_ms, with_fixed_times
+from coord.workers.gates.conditions import (
+    Condition,
+    Leaf,
+    PipelineDone,
+    map_leaves,
+    refuse_seconds,
+    time_text,
+    timeout_ms,
+    with_fixed_times,
+)
 from coord.workers.jobs.admission.quota_usage import refuse_if_full
 from coord.workers.jobs.errors import QuotaExceeded
 from coord.workers.jobs.fields.names import check_name
@@ -29,6 +38,7 @@ from coord.workers.jobs.interfaces import user_of
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.operations.ids import find_row_pipeline, is_row_id
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo, plain_params
 from coord.workers.pipelines.checks import check
@@ -62,6 +72,7 @@ async def start(
 ) -> str:
     """Validate and store a pipeline, and return its ID; see `PipelineStore.start`."""
     check_start(pipeline, once, info)
+    pipeline = await _resolve_awaited_rows(job_space, pipeline)
     await check_gates(job_space.client, job_space.places, pipeline)
     if info is not None:
         pipeline = fix_times(pipeline, info.due_unix_ms, info.zone)
@@ -91,6 +102,34 @@ def check_start(pipeline: Pipeline, once: str, info: RunInfo | None) -> None:
         detail = f"pipeline {pipeline.name!r} waits for a RunTime or RunDone: pass `due`, or "
         detail += "schedule it"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
+def list_awaited_rows(pipeline: Pipeline) -> list[str]:
+    """Return the IDs of the outbox rows whose pipelines the gates of a pipeline wait for."""
+    awaited = (leaf.pipeline for leaf in pipeline.store_leaves if isinstance(leaf, PipelineDone))
+    return list(filter(is_row_id, awaited))
+
+
+async def _resolve_awaited_rows(job_space: JobSpace, pipeline: Pipeline) -> Pipeline:
+    """Replace the IDs of outbox rows in gates with those of their pipelines, if these exist."""
+    own_ids = {row: await find_row_pipeline(job_space, row) for row in list_awaited_rows(pipeline)}
+    if not own_ids:
+        return pipeline
+
+    def resolve(leaf: Leaf) -> Leaf:
+        if isinstance(leaf, PipelineDone) and (own_id := own_ids.get(leaf.pipeline)):
+            return msgspec.structs.replace(leaf, pipeline=own_id)
+        return leaf
+
+    return _map_gates(pipeline, partial(map_leaves, change=resolve))
+
+
+def _map_gates(pipeline: Pipeline, change: Callable[[Condition], Condition]) -> Pipeline:
+    stages = tuple(
+        msgspec.structs.replace(stage, gate=stage.gate and change(stage.gate))
+        for stage in pipeline.stages
+    )
+    return msgspec.structs.replace(pipeline, stages=stages)
 
 
 def with_checked_stages(pipeline: Pipeline, names: Collection[str]) -> Pipeline:
@@ -185,11 +224,7 @@ def unscheduled_run(
 def fix_times(pipeline: Pipeline, due_unix_ms: int, zone: str) -> Pipeline:
     """Return a pipeline with each `RunTime` resolved relative to one scheduled time."""
     resolve = partial(resolve_relative, due_unix_ms=due_unix_ms, zone=zone)
-    stages = tuple(
-        msgspec.structs.replace(stage, gate=stage.gate and with_fixed_times(stage.gate, resolve))
-        for stage in pipeline.stages
-    )
-    return msgspec.structs.replace(pipeline, stages=stages)
+    return _map_gates(pipeline, partial(with_fixed_times, resolve=resolve))
 
 
 def build_initial_run(pipeline: Pipeline, now_unix_ms: int, *, hooked: bool = False) -> Run:

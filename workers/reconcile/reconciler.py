@@ -70,6 +70,12 @@ def collecting() -> Iterator[Collected]:
         _collected.reset(token)
 
 
+def is_collecting() -> bool:
+    """Tell whether a `collecting` block is active."""
+    collected = _collected.get()
+    return collected is not None and collected.is_open
+
+
 def collect(*definitions: Definition[Any], source: str = "") -> bool:
     """Add definitions to the active `collecting` block; return False if there is none."""
     collected = _collected.get()

@@ -5,8 +5,10 @@ from contextlib import closing
 
 import pytest
 
+from coord import Refused
 from coord.workers import App, Encryption, Flow, Kit, Outbox, Relay, State, Unique, UnknownJob
 from coord.workers.jobs.operations import row_cancellation
+from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.applying import apply_rows
 from coord.workers.outbox.rows import decode_selected_rows
 
@@ -120,3 +122,22 @@ def test_a_row_that_a_restricted_outbox_refuses_gets_only_a_receipt(shop):
     shop.app.outbox_queues = ["default"]
     (job_id,) = shop.app.jobs.cancel_tagged("customer:acme")
     assert (shop.outbox.find(row), shop.app.jobs.find(job_id)) == (job_id, None)
+
+
+def test_a_cancellation_in_the_outbox_keeps_a_waiting_row_from_being_enqueued(shop, monkeypatch):
+    (earlier,) = shop.commit(shop.deliver.call("acme", 1))
+    shop.db.execute("UPDATE coord_outbox SET retry_us = ?", [2**61])  # as if it was set aside
+    own = shop.outbox.add(shop.db, shop.deliver.call("acme", 2)).id
+    for row in earlier, own, "0" * 32:
+        shop.outbox.cancel(shop.db, row, "moved")
+    shop.db.commit()
+    monkeypatch.setattr(JobStore, "enqueue_many", None)  # neither job may be ready for a moment
+    assert Relay(shop.outbox).run_once() == 4
+    assert [shop.app.handle(row).wait().cause for row in (earlier, own)] == ["moved", "moved"]
+
+
+def test_a_cancellation_is_not_written_while_an_older_relay_runs(shop):
+    shop.app.wait(shop.app.wait(shop.app.store()).client.put(shop.app.places.workers + b"old"))
+    with pytest.raises(Refused, match="needs format level 10"):
+        shop.outbox.cancel(shop.db, "0" * 32)
+    assert shop.rows() == []

@@ -19,6 +19,7 @@ from coord.workers import (
     Kit,
     Outbox,
     PipelineBuilder,
+    PipelineDone,
     Quota,
     Relay,
     Unique,
@@ -31,7 +32,7 @@ from coord.workers.outbox import applying
 from coord.workers.outbox import relay as relay_module
 from coord.workers.outbox.rows import decode_any_row, encode_operation, encode_row
 
-GOLDEN = Path(__file__).parents[2] / "golden/outbox-operations-level-9.json"
+GOLDEN = Path(__file__).parents[2] / "golden"
 
 
 class Shop:
@@ -104,6 +105,19 @@ def test_a_pipeline_starts_after_the_earlier_jobs_and_is_found_by_its_row(shop):
     assert shop.commit_and_relay() == 3
     assert shop.app.pipelines.wait(started).stages["report"].checked
     assert shop.events == [1, 2, "report"]
+
+
+def test_a_pipeline_waits_for_one_that_its_transaction_starts(shop):
+    first = shop.outbox.start(shop.db, shop.pipeline(Approval("go")))
+    shop.outbox.start(shop.db, shop.pipeline(PipelineDone(first)))
+    with pytest.raises(UnknownPipeline, match="ID of an outbox row"):
+        shop.app.pipelines.start(shop.pipeline(PipelineDone(first)))
+    assert shop.commit_and_relay() == 2
+    shop.kit.run()
+    assert shop.events == []
+    shop.app.pipelines.signal(first, "go")
+    shop.kit.run()
+    assert shop.events == ["report", "report"]
 
 
 def test_the_id_of_a_row_finds_its_pipeline_for_as_long_as_that_is_stored(shop):
@@ -279,13 +293,14 @@ def test_a_missing_table_names_the_remedy(shop):
                 shop.outbox.add(empty, call)
 
 
-def test_the_rows_of_level_9_stay_readable():
-    rows = json.loads(GOLDEN.read_text())
+def test_the_rows_of_all_levels_stay_readable():
+    files = GOLDEN.glob("outbox-operations-level-*.json")
+    rows = {**json.loads(file.read_text()) for file in files}
     assert msgspec.json.decode(rows.pop("report"), type=RelayReport).database == "0123456789abcdef"
     decoded = {name: decode_any_row("0" * 32, 1, text) for name, text in rows.items()}
     job = decoded.pop("job")
     assert encode_row(job.new, b"shop/", job.transaction, is_keyed=True) == rows["job"]
-    assert {*decoded} == {kind.__name__ for kind in operations.Operation.__args__}
+    assert {*decoded} == {kind.__name__ for kind in operations.StoredOperation.__args__}
     for name, row in decoded.items():
         assert type(row.operation).__name__ == name
         assert encode_operation(row.operation, b"shop/", row.transaction) == rows[name]

@@ -78,10 +78,7 @@ async def cancel_row(job_space: JobSpace, row_id: str, reason: str) -> JobId | N
     unread: list[str] = []
     if not (job_id := (await read_row_jobs(job_space, [row_id])).get(row_id)):
         jobs, unread = await _find_waiting(job_space, RowFilter(row_id=row_id))
-        if row_id in jobs and (holder := await _find_holder(job_space, jobs[row_id])):
-            lease = await job_space.leases.lease_for(ROW_KEPT_MS_MAX)
-            await write_missing_receipts(job_space, {row_id: holder}, lease)
-        elif await cancel_rows(job_space, jobs, reason):
+        if row_id in jobs and await cancel_waiting_row(job_space, row_id, jobs[row_id], reason):
             return None
         job_id = (await read_row_jobs(job_space, [row_id])).get(row_id)  # a relay may have won
     if job_id is None and unread:
@@ -90,12 +87,15 @@ async def cancel_row(job_space: JobSpace, row_id: str, reason: str) -> JobId | N
     return job_id or await resolved(job_space, row_id)
 
 
-async def cancel_rows(job_space: JobSpace, jobs: Mapping[str, NewJob], reason: str) -> list[JobId]:
-    """Cancel the rows that have no receipt, given their jobs by row ID; return the jobs' IDs."""
-    job_ids: list[JobId] = []
-    for queue, queue_jobs in _group_by_queue(job_space, jobs).items():
-        job_ids += await _cancel_in_queue(job_space, queue, queue_jobs, reason)
-    return job_ids
+async def cancel_waiting_row(job_space: JobSpace, row_id: str, new: NewJob, reason: str) -> bool:
+    """Keep a row from being enqueued. Return False if its receipt names a job to cancel instead."""
+    if holder := await _find_holder(job_space, new):
+        lease = await job_space.leases.lease_for(ROW_KEPT_MS_MAX)
+        await write_missing_receipts(job_space, {row_id: holder}, lease)
+        return False
+    for queue, jobs in _group_by_queue(job_space, {row_id: new}).items():
+        return bool(await _cancel_in_queue(job_space, queue, jobs, reason))
+    return False
 
 
 def _group_by_queue(

@@ -1,4 +1,4 @@
-"""Pipeline starts and signals within `atomic`, and a plain `App` that finds its relay."""
+"""Starts, signals, schedules and cancellations within `atomic`, and a plain `App`'s relay."""
 
 import asyncio
 from datetime import date
@@ -9,11 +9,27 @@ from django.conf import settings
 from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase
 from shop.cases import with_options
+from shop.tasks import echo
 
 from coord import Misuse, Refused, Unavailable
 from coord.django import commits, get_app, other_apps
 from coord.django.models import OutboxRow
-from coord.workers import App, Flow, Gate, Kit, Outbox, PipelineBuilder, Relay, Signal, Unique
+from coord.workers import (
+    App,
+    Cron,
+    Flow,
+    Gate,
+    Kit,
+    Outbox,
+    PipelineBuilder,
+    PipelineDone,
+    Relay,
+    Signal,
+    State,
+    Unique,
+    UnknownSchedule,
+)
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.pipelines.store import PipelineStore
 
 
@@ -38,6 +54,9 @@ class Outboxed(TransactionTestCase):
         builder = PipelineBuilder("summary")
         builder.stage(self.report, gate=gate)()
         return builder.build()
+
+    def schedule_names(self):
+        return {each.schedule.name for each in self.app.schedules.list()}
 
     def test_signals_follow_the_commit_in_order(self):
         with transaction.atomic():
@@ -101,6 +120,94 @@ class Outboxed(TransactionTestCase):
             with self.assertRaisesMessage(Refused, "has ended"):
                 job.signal("note", "late")
 
+    def test_changes_of_a_schedule_follow_the_commit(self):
+        schedules = self.app.schedules
+        for is_undone in True, False:
+            with transaction.atomic():
+                assert self.app.schedule("bill", "0 3 * * *", self.report) == 0
+                schedules.edit("bill", cron="0 4 * * *")
+                schedules.pause("bill", until=date(2026, 1, 3))
+                schedules.duplicate("bill", "copy")
+                schedules.remove("copy", stop_runs=True)
+                with self.assertRaisesMessage(Misuse, "'bill' is changed only when"):
+                    schedules.run("bill")
+                transaction.set_rollback(is_undone)
+            self.kit.run()
+            assert self.schedule_names() & {"bill", "copy"} == (set() if is_undone else {"bill"})
+        with transaction.atomic():
+            with self.assertRaises(UnknownSchedule):
+                schedules.remove("copy")
+            with self.assertRaises(Misuse):
+                schedules.edit("bill", cron="whenever")
+            schedules.remove("bill")
+            transaction.set_rollback(True)
+        self.kit.advance(days=3, hours=3, minutes=30)
+        assert self.ran == ["report"]
+
+    def test_a_declaration_in_a_transaction_keeps_manual_edits(self):
+        self.app.schedule("bill", "0 3 * * *", self.report)
+        self.app.schedules.edit("bill", cron="0 9 * * *", by="ann")
+        for overwrite, line in (False, "0 9 * * *"), (True, "0 3 * * *"):
+            with transaction.atomic():
+                schedule = async_to_sync(self.app.schedule_async)
+                schedule("bill", "0 3 * * *", self.report, overwrite=overwrite)
+            assert self.app.schedules.get("bill").schedule.rule == Cron(line)
+
+    def test_a_schedule_follows_the_commit_while_an_older_worker_runs(self):
+        with (
+            mock.patch.object(
+                FormatLevel, "is_reached", lambda _, level: asyncio.sleep(0, level < 10)
+            ),
+            transaction.atomic(),
+        ):
+            self.app.schedule("bill", "0 3 * * *", self.report)
+            assert not OutboxRow.objects.exists()
+            assert "bill" not in self.schedule_names()
+        assert "bill" in self.schedule_names()
+
+    def test_cancelling_covers_the_jobs_of_its_own_transaction(self):
+        with transaction.atomic():
+            self.report.options(tags="acme").enqueue()
+            transaction.set_rollback(True)
+        with transaction.atomic():
+            by_id = self.report.enqueue()
+            by_tag = self.report.options(tags="acme").enqueue()
+            started = self.app.signal_or_start(self.fulfil.call(1), "note", "first")
+            assert by_id.cancel() is started.cancel() is State.CANCELLED
+            assert len(self.app.jobs.cancel_tagged("acme")) == 1
+            self.report.options(tags="acme").enqueue()
+        self.kit.run()
+        assert self.ran == ["report"]
+        assert {job.wait().state for job in (by_id, by_tag, started)} == {State.CANCELLED}
+
+    def test_a_pipeline_waits_for_one_of_the_same_transaction(self):
+        with transaction.atomic():
+            first = self.app.pipelines.start(self.pipeline(Signal("go")))
+            self.app.pipelines.start(self.pipeline(PipelineDone(first)))
+        self.kit.run()
+        assert self.ran == []
+        self.app.pipelines.signal(first, "go")
+        self.kit.run()
+        assert self.ran == ["report", "report"]
+
+    def test_calls_follow_a_second_database_if_only_that_has_a_transaction(self):
+        for is_undone in True, False:
+            with transaction.atomic("b"):
+                job = self.report.enqueue()
+                task = echo.enqueue(1, 2)
+                self.app.pipelines.start(self.pipeline())
+                self.app.schedule("bill", "0 3 * * *", self.report)
+                self.report.enqueue().cancel()
+                with self.assertRaises(Misuse):
+                    job.result()
+                self.kit.run()
+                assert self.ran == []
+                transaction.set_rollback(is_undone, "b")
+            self.kit.run()
+            assert self.ran == ([] if is_undone else ["report", "report"])
+            assert ("bill" in self.schedule_names()) is not is_undone
+            assert (self.app.jobs.find(task.id) is None) is is_undone
+
 
 class OnCommit(Outboxed):
     options = frozendict(enqueue="on_commit")
@@ -139,6 +246,17 @@ class WithoutKit(TransactionTestCase):
             client = app.wait(app.store()).client
             assert app.wait(client.get(app.places.signals, prefix=True)).kvs == ()
             assert Relay(Outbox(app), "django:default").run_once() == 2
+
+    def test_a_replacement_does_not_overtake_the_cancellation_of_the_old_job(self):
+        with with_options(enqueue="outbox", space=f"{settings.SCRATCH.name}.replacing/"):
+            app = get_app()
+            remind = app.job(name="remind", unique=Unique(key="booking"))(lambda hour: None)
+            old = remind.enqueue(9)
+            with transaction.atomic():
+                Outbox(app).cancel(connection, old.id)
+                new = remind.enqueue(10)
+            assert Relay(Outbox(app), "django:default").run_once() == 2
+            assert (old.status().state, new.status().state) == (State.CANCELLED, State.READY)
 
     def test_a_pipeline_of_a_strict_app_waits_for_the_jobs_that_are_left_to_the_relay(self):
         space = f"{settings.SCRATCH.name}.strict/"
