@@ -8,22 +8,26 @@ other filters than the queue or the function. It skips a durable function that w
 meanwhile.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 
 from attrs import evolve
 
+from coord.protocol.model import KeyValue
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_keys
 from coord.workers.actions.plan import ROWS_MAX, Approvals, Plan
+from coord.workers.flows.plain_values import encode_value
 from coord.workers.flows.records import Kind, Status, awaited_signal, decode_record, short_name
 from coord.workers.gates.conditions import decode_given
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
+from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys, decode_signal
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.run import decode_pipeline, decode_run
+
+_YES_AND_NO = (encode_value(True), encode_value(False))
 
 
 async def with_pipeline_approvals(job_space: JobSpace, plan: Plan, pipeline: str) -> Plan:
@@ -42,10 +46,7 @@ async def with_schedule_approvals(job_space: JobSpace, plan: Plan, names: Collec
 
 
 async def with_job_approvals(job_space: JobSpace, plan: Plan, ids: Iterable[JobId]) -> Plan:
-    """Add the answers that durable functions have got to their yes-or-no questions.
-
-    Other signals are input, which may arrive all the time.
-    """
+    """Add the answers that durable functions have got to their waits."""
     revisions = [0]
     texts = []
     for job_id in ids:
@@ -54,23 +55,43 @@ async def with_job_approvals(job_space: JobSpace, plan: Plan, ids: Iterable[JobI
         with if_permitted():
             # Read these first: a worker deletes a signal in the transaction that ends its wait.
             unread, _ = await read_all(job_space.client, keys.signals, prefix=True)
-            for key, kv in (await read_all(job_space.client, prefix, prefix=True))[0].items():
-                record = decode_record(kv.value)
-                if (
-                    record is None
-                    or record.kind is not Kind.SIGNAL
-                    or record.awaited_type != "bool"
-                ):
-                    continue
-                name = key.removeprefix(prefix).decode()
-                answers = [kv] if record.by else []
-                if record.status is Status.WAITING:
-                    named = keys.signals_named(awaited_signal(name))
-                    answers = [signal for signal in unread.values() if signal.key.startswith(named)]
-                if answers:
-                    revisions += [answer.mod_revision for answer in answers]
-                    texts.append(f"Job {job_id} has got its answer at {short_name(name)}.")
-    return _with_approvals(plan, Approvals(max(revisions)), texts)
+            record_kvs, _ = await read_all(job_space.client, prefix, prefix=True)
+            for kv, revision in _iter_answers(keys, record_kvs.values(), unread.values()):
+                revisions.append(revision)
+                name = short_name(kv.key.removeprefix(prefix).decode())
+                texts.append(f"Job {job_id} has got its answer at {name}.")
+    return _with_approvals(plan, Approvals(max(revisions)), [*dict.fromkeys(texts)])
+
+
+def _iter_answers(
+    keys: FlowKeys, record_kvs: Iterable[KeyValue], unread: Collection[KeyValue]
+) -> Iterator[tuple[KeyValue, int]]:
+    """Yield the records of a function's answered waits, each with the revision of an answer.
+
+    A signal that the function reads again and again is input, unless it is a yes or a no. It may
+    arrive all the time, so that nobody could confirm a cancellation.
+    """
+    records = [(kv, record) for kv in record_kvs if (record := decode_record(kv.value))]
+    is_repeating = any(record.kind is Kind.POSITION and record.attempts for _, record in records)
+    answered_names = set[str]()
+    for kv, record in sorted(records, key=lambda pair: pair[1].order):
+        if record.kind not in (Kind.SIGNAL, Kind.FIRST):
+            continue
+        name = awaited_signal(kv.key.decode()) if record.kind is Kind.SIGNAL else ""
+        answers = [(record.value, kv.mod_revision)] if record.by else []
+        if record.status is Status.WAITING:
+            prefix = keys.signals_named(name) if name else keys.signals
+            signals = ((decode_signal(each.value), each) for each in unread)
+            answers = [
+                (signal.value, each.mod_revision)
+                for signal, each in signals
+                if signal and each.key.startswith(prefix)
+            ]
+        for value, revision in answers:
+            is_input = is_repeating or (name or record.line) in answered_names
+            if not is_input or record.awaited_type == "bool" or value in _YES_AND_NO:
+                yield kv, revision
+            answered_names.add(name or record.line)
 
 
 async def _with_run_approvals(

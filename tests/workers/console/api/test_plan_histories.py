@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from coord.workers import App, AsyncFlow, Context, NoRetry
+from coord.workers import App, AsyncFlow, Context, NoRetry, OnSignal
 from coord.workers.gates.conditions import Approval, Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.jobs.job import Job
@@ -125,6 +125,11 @@ async def open_office():
         await flow.wait("approved", bool)
         await flow.wait("shipped", str)
         await flow.sleep(200)
+
+    @app.job(name="chat")
+    async def chat(flow: AsyncFlow, uses_first: bool) -> None:
+        while True:
+            await (flow.first(text=OnSignal("message")) if uses_first else flow.wait("message"))
 
     @asynccontextmanager
     async def open_jobs(*_):

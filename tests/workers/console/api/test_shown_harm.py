@@ -69,7 +69,7 @@ def test_a_stop_asks_again_if_a_deadline_has_released_its_run():
 
 
 @pytest.mark.parametrize("is_read", [False, True])
-def test_cancelling_a_function_asks_again_after_a_decision_but_not_after_other_input(is_read):
+def test_cancelling_a_function_asks_again_after_an_answer(is_read):
     async def play():
         async with open_office() as office:
             store = office.kit.store
@@ -96,7 +96,34 @@ def test_cancelling_a_function_asks_again_after_a_decision_but_not_after_other_i
                 ),
             ]
 
-    assert asyncio.run(play()) == [True, False]
+    assert asyncio.run(play()) == [True, True]
+
+
+@pytest.mark.parametrize("is_read", [False, True])
+@pytest.mark.parametrize("uses_first", [False, True])
+@pytest.mark.parametrize(
+    ("earlier", "value", "is_answer"),
+    [([], "yes", True), (["hello"], True, True), (["hello"], "more text", False)],
+)
+def test_a_signal_of_any_type_is_an_answer_unless_it_is_repeated_input(
+    is_read, uses_first, earlier, value, is_answer
+):
+    async def play():
+        async with open_office() as office:
+            store = office.kit.store
+            job_id = await store.enqueue("default", Job("chat", {"uses_first": uses_first}))
+            for text in earlier:
+                await store.signal(job_id, "message", text)
+            await office.kit.run()
+
+            async def send():
+                await store.signal(job_id, "message", value)
+                if is_read:
+                    await office.kit.run()
+
+            return await is_asked_again(office, f"/jobs/{job_id}/cancel", {}, send)
+
+    assert asyncio.run(play()) == is_answer
 
 
 def test_opening_a_gate_for_one_batch_releases_only_the_jobs_that_were_counted():
