@@ -25,7 +25,7 @@ from coord.workers.jobs.families.index import (
     job_id_in,
     with_new_expiry,
 )
-from coord.workers.jobs.job import decode_job
+from coord.workers.jobs.job import Job, decode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
@@ -170,14 +170,25 @@ async def _build_restore_txn(job_space: JobSpace, request: KeyValue, entry: KeyV
         if (await job_space.client.get(key)).kvs:
             return PendingTxn((), _build_replacement_ops(job_space, entry))
     if job is not None:
-        job = replace(attempts.reset(job), started_unix_ms=0, was_claimed=False)
-        job = with_new_expiry(job, job_space.timer.now_unix_ms())
+        now_unix_ms = job_space.timer.now_unix_ms()
+        reset_job = replace(attempts.reset(job), started_unix_ms=0, was_claimed=False)
+        if _is_stopped(job_space, entry):  # nobody has looked at its earlier attempts
+            reset_job = replace(reset_job, _unanswered_unix_ms=job._unanswered_unix_ms)
+        if _waits_for_backoff(job):
+            reset_job = replace(reset_job, due_unix_ms=0)
+        job = with_new_expiry(reset_job, now_unix_ms)
         with suppress(NotReplayable):
             status = JobStatus(job_id_in(entry), State.CANCELLED, entry)
             return await build_requeue_txn(
                 job_space, status, job, force=True, resumed_revision=request.mod_revision
             )
     return PendingTxn((), _build_replacement_ops(job_space, entry, "cancelled"))
+
+
+def _waits_for_backoff(job: Job) -> bool:
+    """Tell whether a job is delayed only because it has failed, and not at its own request."""
+    has_chosen_wait = job._failing is not None and not job._failing.backoff_due_unix_ms
+    return attempts.finished(job) > 0 and not has_chosen_wait
 
 
 def _build_correction_txn(job_space: JobSpace, entry: KeyValue, status: JobStatus) -> PendingTxn:

@@ -11,7 +11,7 @@ import pytest
 
 from coord.client import ops
 from coord.errors import Misuse
-from coord.workers import App, Cancelled, Context, Flow, Kit, Limit, NoRetry, State
+from coord.workers import App, Cancelled, Context, Flow, Kit, Limit, NoRetry, Retry, State
 from coord.workers.child import spawned_jobs
 from coord.workers.jobs.families import index, stops
 from coord.workers.jobs.fields.lineage import ANCESTORS_MAX, cleanup_of, ids_in
@@ -293,3 +293,31 @@ def test_the_stored_forms_of_level_9_keep_their_meaning():
     assert cleanup_of(job._lineage.ancestors) == "default:500000000000000010000"
     assert ids_in(job._lineage.ancestors) == ("default:500000000000000050000",)
     assert msgspec.json.decode(added, type=index.Added).is_deep
+
+
+@app.job
+async def flaky(ctx: Context, kind: str) -> None:
+    if kind in broken:
+        raise Retry(after="3h") if kind == "chosen wait" else ConnectionRefusedError
+    sent[kind] += 1
+
+
+@app.job
+async def flaky_mailing(ctx: Context) -> None:
+    ctx.spawn([flaky.call("backoff"), flaky.call("chosen wait")])
+    ctx.spawn(flaky.options(delay="3h").call("delayed"))
+
+
+def test_a_continued_job_does_not_wait_for_the_rest_of_its_backoff():
+    broken.update(("backoff", "chosen wait"))
+    with Kit(app, check_failures=False) as kit:
+        handle = flaky_mailing.enqueue()
+        kit.advance(hours=1)
+        handle.cancel()
+        kit.run()
+        broken.clear()
+        handle.continue_descendants()
+        kit.run()
+        assert [*sent] == ["backoff"]
+        kit.advance(hours=2)
+        assert len(sent) == 3
