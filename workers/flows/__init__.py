@@ -53,6 +53,7 @@ For clients and commands:
   check          replays waiting jobs against a release, without any effect
   plaintext      refuses unencrypted signals and answers for an encrypted job
   dead_children  retries dead child jobs before a pipeline retries their parent
+  stopped_children  stops child jobs with the pipeline of their parent, and returns them at a retry
 
 What the rest of the framework must know about them is in `coord.workers.jobs.lifecycle.durable`.
 """

@@ -9,10 +9,13 @@ wait starts again. The retry of an undone parent's child is refused, unless anot
 it through its unique key, or only its undos remain. For a cancelled parent, see `queries.restarts`.
 """
 
+from functools import partial
+
 from coord.client import ops
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.workers.flows.records import ENDINGS, UNDOING, decode_record, find_unhandled_outcomes
+from coord.workers.flows.stopped_children import return_stopped_children
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.job_space import JobSpace
@@ -24,14 +27,16 @@ from coord.workers.steward.chore import Tenure, commit_txns
 
 
 async def retry_children(tenure: Tenure, job_space: JobSpace, parent: JobId) -> None:
-    """Requeue the dead children of a dead or stopped function, descendants first.
+    """Requeue the dead and stopped children of a dead or stopped function, descendants first.
 
     Raises:
+        BeingCancelled: a child has yet to stop; call again later.
         NotLeader: the term is over; a repeated call does the rest.
     """
     client = tenure.client
     places = tenure.places
     keys = FlowKeys(tenure.places, parent)
+    await return_stopped_children(tenure, keys, partial(retry_children, tenure, job_space))
     if not (children := await read_dead_children(client, keys)):
         return
     prefix = keys.prefix + RECORDS.encode()

@@ -1,11 +1,13 @@
 """The journals that the durable functions of a stage leave: finding them, and deleting them."""
 
 from collections.abc import Sequence
+from functools import partial
 
 from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages, read_keys
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
@@ -15,6 +17,7 @@ from coord.workers.jobs.operations.old_children import (
     check_none_continues,
     read_all_unfinished_children,
 )
+from coord.workers.jobs.queries.restarts import read_child_entries
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import group_of
 from coord.workers.pipelines.results import PAGE_OUTCOMES, endings
@@ -76,7 +79,9 @@ async def find_jobs_with_lost_journals(
 async def delete_stopped_journals(
     client: KeyStore, places: Places, keys: Sequence[bytes], guards: Sequence[Compare]
 ) -> bool:
-    """Delete the journals of the stopped jobs in `keys`. Call before deleting those keys.
+    """Delete the journals of the stopped jobs in `keys`, and of their stopped descendants.
+
+    Call this before deleting those keys.
 
     Returns:
         False if one of `guards` failed.
@@ -86,6 +91,10 @@ async def delete_stopped_journals(
     flows = await find_kept_journals(client, places, jobs)
     for offset in range(0, len(flows), JOURNALS_AT_ONCE):
         chunk = flows[offset : offset + JOURNALS_AT_ONCE]
+        children = await with_each(chunk, partial(read_child_entries, client, kind="kept"))
+        child_keys = [*entries.values() for entries in children]
+        if child_keys and not await delete_stopped_journals(client, places, child_keys, guards):
+            return False
         delete_ops = [*(*flow.build_delete_ops(), ops.delete(flow.history)) for flow in chunk]
         if not (await client.txn(guards, delete_ops)).succeeded:
             return False

@@ -16,7 +16,7 @@ from coord.process.event_log import EventLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, RangeReply, TxnOp
 from coord.workers.gates.windows import Opening, own_opening_key
-from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.errors import BeingCancelled, NotReplayable
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent, emit
@@ -72,6 +72,7 @@ from coord.workers.steward.chore import Tenure
 
 # The most jobs that one step cancels or retries, because other pipelines wait meanwhile.
 JOBS_A_STEP = 1024
+CHILD_CHECK_MS = 1_000  # interval of checks for a child that has to stop before a retry
 ASK_AGAIN_MS = 10_000  # interval of checks for the open jobs of a stopping pipeline
 # The most stages whose jobs are enqueued in one transaction.
 STAGES_A_STEP = 64
@@ -412,6 +413,8 @@ class Stepper:
             if not await stage_jobs.put_back(jobs):
                 # Deleting a dead job changes no key that the cache watches.
                 self._view.mark_changed(snapshot.id)
+        except BeingCancelled:  # the child of a durable function; no watch reports its end
+            self._schedule_check(snapshot.id, self._job_space.timer.now_unix_ms() + CHILD_CHECK_MS)
         except (JobsGone, NotReplayable, Misuse) as error:
             await self._fail_stage(snapshot, snapshot.run, stage, str(error))
 

@@ -143,7 +143,7 @@ def origins_under(parent_id: str, parent: Job) -> tuple[str, ...]:
 def is_interrupted(job: Job, outcome: JobOutcome) -> bool:
     """Tell whether its pipeline has stopped a job, which then keeps its journal for a retry."""
     return (
-        job.is_staged
+        (job.is_staged or job.has_parent)
         and outcome.state is State.CANCELLED
         and cause_codes.code_of(outcome) == cause_codes.PIPELINE_STOPPED
     )
@@ -329,6 +329,7 @@ class FlowKeys:
             operations = [ops.put(self.prefix + DEAD.encode()), ops.delete(self.awaited)]
             if is_stopped:  # without the entry, the journal of a cancelled job counts as expired
                 operations += [ops.put(self.history), ops.delete(self.undo)]
+                operations.append(ops.put(self.places.stop_children_request(self.id), job.group))
         elif is_kept:
             operations = [
                 ops.put(self.history, _encode_for_redo(job), lease=lease),

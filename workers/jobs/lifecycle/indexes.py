@@ -246,7 +246,9 @@ class _GroupIndex(JobIndex):
         if job.has_parent:
             # The parent deletes its group when it no longer needs the outcomes. The condition keeps
             # a child that finishes later from leaving an outcome that nobody would delete.
-            steps = ops.put(ended_key, encode_outcome(outcome)), ops.delete(open_key)
+            steps: list[TxnOp] = [ops.put(ended_key, encode_outcome(outcome)), ops.delete(open_key)]
+            if is_interrupted(job, outcome):
+                steps.append(ops.put(places.group_kept(job.group) + encoded_id, encode_job(job)))
             return [*operations, ops.txn([ops.exists(open_key)], steps)]
         # Outcomes of pipeline jobs are deleted with the pipeline, and those of dead jobs when they
         # are replayed or purged.

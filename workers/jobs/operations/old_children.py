@@ -38,26 +38,26 @@ from coord.errors import ErrorCode, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
-from coord.recipes.parts.paging import Pages, read_keys
+from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.owners import ANYONE, owner_of, owners_in
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.durable import DEAD, DEAD_OUTCOME, FlowKeys, job_under
+from coord.workers.jobs.lifecycle.durable import DEAD, FlowKeys, job_under
 from coord.workers.jobs.lifecycle.transitions import EMPTY_TXN, PendingTxn, ask_to_end
 from coord.workers.jobs.operations.cancellation import WAITING, cancel, cancelled
 from coord.workers.jobs.operations.ownership import cancel_unless_shared, keep_child
 from coord.workers.jobs.operations.purge import newest_first
 from coord.workers.jobs.queries.lookup import find, find_moved
 from coord.workers.jobs.queries.queues import queues
+from coord.workers.jobs.queries.restarts import read_child_entries, read_dead_children
 from coord.workers.jobs.queries.search import find_all
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 
-PAGE_CHILDREN = 256
 NAMED_MAX = 5
 REPLACED = "its parent job or stage has restarted"
 STOPPED_MAX = 400  # each needs up to two of the 1,024 conditions of a transaction
@@ -82,15 +82,8 @@ async def read_unfinished_children(job_space: JobSpace, parent: JobId) -> list[J
     keys = FlowKeys(job_space.places, parent)
     if await is_undoing(job_space.client, keys):
         return []
-    all_pages = Pages(job_space.client, keys.children, limit=PAGE_CHILDREN, keys_only=True)
-    dead_pages = Pages(
-        job_space.client, keys.children, limit=PAGE_CHILDREN, value_prefix=DEAD_OUTCOME
-    )
-    child_entries = [
-        kv async for page in all_pages for kv in page.kvs if kv.key.split(b"/")[-2] == b"open"
-    ]
-    child_entries += [*page.kvs async for page in dead_pages]
-    return [JobId.parse(kv.key.rpartition(b"/")[2].decode()) for kv in child_entries]
+    open_children = await read_child_entries(job_space.client, keys, "open")
+    return [*open_children, *await read_dead_children(job_space.client, keys)]
 
 
 async def read_all_unfinished_children(job_space: JobSpace) -> list[JobStatus]:

@@ -20,6 +20,7 @@ from coord.workers.steward.on_demand import OnDemandChore
 lazy from coord.workers.events.chore import EventChore
 lazy from coord.workers.flows.dead_children import retry_children
 lazy from coord.workers.flows.retention import RetentionChore
+lazy from coord.workers.flows.stopped_children import StoppedChildrenChore
 lazy from coord.workers.flows.waker import WakeChore
 lazy from coord.workers.gates.chore import GateChore
 lazy from coord.workers.limits.chore import AdmissionChore
@@ -63,6 +64,7 @@ def on_demand_chores(places: Places, timer: Timer) -> Sequence[OnDemandChore]:
         OnDemandChore(
             "stopped families", lambda: FamilyStopChore(), families("sweep"), places.cancels
         ),
+        OnDemandChore("stopped children", lambda: StoppedChildrenChore(), places.cancels),
         OnDemandChore("last attempts", lambda: LastAttemptChore(), places.cancels),
         OnDemandChore("sending runs", lambda: SendingRunChore(), families("review")),
         OnDemandChore("resumed families", lambda: ResumeChore(), families("resume")),
