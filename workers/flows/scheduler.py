@@ -68,6 +68,7 @@ class Scheduler:
         self._run = replay.run
         self._is_unwinding = self._has_failed = False
         self._has_subtasks = False
+        self._has_polled_for_cancel = False
         self._threads: set[asyncio.Future[Any]] = set()
         self._hashes = itertools.count(int(replay.run.key("")[:12], 16))
         self._timer = timer
@@ -249,7 +250,7 @@ class Scheduler:
                 break  # type: ignore[unreachable]
             if main.done() and not has_exited:
                 has_exited = True
-                self._has_failed = main.error is not None or run.cancellation.was_raised
+                self._has_failed = main.error is not None or run.cancellation.ends_job
                 self._is_unwinding = self.replay.on_exit(main.error)
             if has_exited and self._is_finished():
                 return
@@ -389,6 +390,10 @@ class Scheduler:
     def _deliver_job_cancellation(self) -> bool:
         """Let all calls raise Cancelled once no step runs, so that each completed one is undone."""
         is_due = self._run.must_cancel and not self.working and not self._stirred.is_set()
+        if is_due and not self._has_polled_for_cancel:  # for events since the last poll
+            self._has_polled_for_cancel = True
+            if self._end_waits(_awaits_event):
+                return True
         return is_due and self._end_waits(_can_be_cancelled, is_cancelled=True)
 
     def _end_waits(self, is_over: Callable[[Wait], bool], *, is_cancelled: bool = False) -> bool:

@@ -4,6 +4,8 @@
   once in each task, including from `asyncio.wait`, `gather` and `TaskGroup`. A `TaskGroup` does not
   wrap it in an exception group. If the function returns without making another call, the job
   succeeds.
+- A wait first returns a successful result or a signal that already exists. The job is then
+  cancelled at its next call that has to wait or work, or when the function ends.
 - Cancelling a job again has no effect. `cancel(now=True)` ends the job immediately, and does not
   cancel its children.
 - An exception listed in `undo_for` is first retried as usual, unless it is a `NoRetry`.

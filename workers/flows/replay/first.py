@@ -122,7 +122,9 @@ class First:
             is_simple = any(kind is simple for simple in (bool, str, int, float))
             record = replace(record, awaited_type=kind.__name__ if is_simple else "")
         while not record.is_final:
-            yield from run.begin(call, is_lazy=True)
+            deliver = partial(self._deliver, call, task_calls, choices, record)
+            if delivered := (yield from run.begin_wait(call, deliver)):
+                return delivered
             record = run.pending(call, record, choices.times.get(timer_name, 0))
             is_due = run.is_due(record)
             event = yield from self._find_earliest_event(task_calls, choices)
@@ -144,6 +146,25 @@ class First:
                 wait = Wait(record.due_unix_ms, signals, jobs)
                 yield from self._children.wait(record, wait, raises_failure=True)
         return record
+
+    def _deliver(
+        self, call: Call, task_calls: TaskCalls, choices: Choices, record: Record
+    ) -> Effects[Record | None]:
+        """End the wait of a cancelled function with a signal or a success; None if it has none."""
+        if (event := (yield from self._find_earliest_event(task_calls, choices))) is None:
+            return None
+        race, name, head = event
+        if head is None:
+            if not self._children.has_succeeded(choices.jobs[name].id):
+                return None
+            yield race
+            return self._run.finish(call, record, Status.DONE, winner=name)
+        kind = choices.signals[name].kind
+        if not self._signals.can_precede_cancellation(head, kind):
+            return None
+        yield race
+        record = self._signals.consume(call, record, head, kind, winner=name)
+        return record if record.is_final else None
 
     def _find_earliest_event(
         self, task_calls: TaskCalls, choices: Choices

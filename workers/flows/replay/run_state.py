@@ -113,17 +113,28 @@ class Outcome:
 class Cancellation:
     """What the run knows about the cancellation of its job.
 
-    Invariant: neither attribute returns to its initial value. They are independent, because a
+    Invariant: no attribute returns to its initial value. They are independent, because a
     replay raises a recorded cancellation even without a request.
 
     Attributes:
         reason: the reason of the request; None if there is no request.
         was_raised: whether any call has ended with Cancelled.
+        was_deferred: whether a wait has returned an existing result or signal instead.
     """
 
     def __init__(self) -> None:
         self.reason: str | None = None
         self.was_raised = False
+        self.was_deferred = False
+
+    @property
+    def ends_job(self) -> bool:
+        """Whether the job is cancelled however the function ends."""
+        return self.was_raised or self.was_deferred
+
+    def note_deferred(self) -> None:
+        """Note that a wait returns what already exists, although the job is cancelled."""
+        self.was_deferred = True
 
     def note_request(self, reason: str) -> None:
         """Note that the worker has reported a request."""

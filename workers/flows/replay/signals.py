@@ -46,12 +46,26 @@ class Signals:
         self._run = run
         self._consumed: dict[str, str] = {}
         """For each name, the last signal that was consumed; the store may still have it."""
+        self._cancel_unix_ms = 0
+        """The time up to which a cancelled function still gets its signals."""
 
     def peek(self, name: str) -> Effects[Head | None]:
         """Return the next signal of a name, without consuming it; None if there is none."""
         for key, stored in (yield Peek(name, self._consumed.get(name, ""))).found:
             return head_of(key, stored)
         return None
+
+    def can_precede_cancellation(self, head: Head, kind: Any) -> bool:
+        """Tell whether a cancelled function gets a signal first.
+
+        Neither an unreadable signal nor an endless series of them may keep it from ending.
+        """
+        run = self._run
+        sent_unix_ms = head.signal.unix_ms
+        self._cancel_unix_ms = self._cancel_unix_ms or max(run.now_unix_ms(), sent_unix_ms)
+        if sent_unix_ms > self._cancel_unix_ms:
+            return False
+        return not explain_unreadable_signal(run.values, run.declared.codecs, head, kind)
 
     def consume(self, call: Call, record: Record, head: Head, kind: Any, **fields: Any) -> Record:
         """End a wait with a signal, and return its record with `fields`.

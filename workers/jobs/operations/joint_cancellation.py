@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Collection
 from contextlib import suppress
+from functools import partial
 from itertools import batched
 
 from coord.errors import Refused
@@ -13,6 +14,7 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.operations.bulk_cancel import cancel_waiting
 from coord.workers.jobs.operations.cancellation import find_branch_to_stop, try_cancel
 from coord.workers.jobs.operations.purge import find_readable, newest_first
+from coord.workers.jobs.queries.descendants import find_branch
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
@@ -31,12 +33,13 @@ async def cancel_together(
         yield job_id, State.CANCELLED
     if len(remaining_ids) < 2:
         return
-    parents = {
-        status.id: (status, branch)
+    statuses = [
+        status
         async for status in find_readable(job_space, remaining_ids)
-        if (branch := find_branch_to_stop(status, now=now))
-        and not (status.job and order_limit(status.job))
-    }
+        if find_branch(status) and not (status.job and order_limit(status.job))
+    ]
+    branches = await with_each(statuses, partial(find_branch_to_stop, job_space, now=now))
+    parents = {status.id: status for status in statuses}
 
     async def cancel(status: JobStatus) -> State | None:
         with suppress(Refused):
@@ -44,9 +47,9 @@ async def cancel_together(
         return None
 
     with if_permitted():
-        await stop_branches(job_space, (branch for _, branch in parents.values()), reason)
+        await stop_branches(job_space, filter(None, branches), reason)
         for some_ids in batched(reversed(newest_first(parents)), AT_ONCE, strict=False):
-            states = await with_each([parents[job_id][0] for job_id in some_ids], cancel)
+            states = await with_each([parents[job_id] for job_id in some_ids], cancel)
             for job_id, state in zip(some_ids, states, strict=True):
                 if state is not None:
                     yield job_id, state

@@ -203,7 +203,7 @@ class Descendants:
             return self._named
         stops: dict[bytes, KeyValue] = {}
         for status in chain.from_iterable(self._parents.values()):
-            if branch := find_branch_to_stop(status, now=self._now):
+            if branch := await find_branch_to_stop(self._job_space, status, now=self._now):
                 stops |= self._as_stop(branch)
         return stops
 

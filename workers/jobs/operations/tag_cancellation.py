@@ -144,11 +144,8 @@ class TagCancellation:
     async def _cancel(
         self, jobs: Sequence[JobStatus], reason: str, cancel: CancelEach, result: CancelledJobs
     ) -> None:
-        now = self.selection.skips_undos
-        otherwise_spared = [
-            status for status in jobs if not cancellation.find_branch_to_stop(status, now=now)
-        ]
-        await self._stop_descendants(otherwise_spared, reason)
+        # `cancel` may spare the descendants of a function that has not succeeded.
+        await self._stop_descendants([job for job in jobs if job.state is not State.DONE], reason)
         result.update(await cancel([status.id for status in jobs]))
 
     async def _stop_descendants(self, jobs: Sequence[JobStatus], reason: str) -> None:

@@ -5,13 +5,14 @@ from itertools import compress
 
 import msgspec
 
+from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.durable import FlowKeys, is_undone, job_under
+from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys, is_undone, job_under
 from coord.workers.jobs.queries.lookup import find_all
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
@@ -21,6 +22,7 @@ PAGE_KEYS = 2_000
 # `Kind.UNDO` and `Status.DONE` of `flows.records`, a higher layer.
 _UNDO = 8
 _DONE = 0
+_UNDO_LABEL = "@undo."
 
 
 class _Head(msgspec.Struct, array_like=True):
@@ -37,6 +39,22 @@ def is_pending_undo(record: bytes) -> bool:
     except UNREADABLE:
         return False
     return head.kind == _UNDO and head.status != _DONE
+
+
+async def has_undos(job_space: JobSpace, status: JobStatus) -> bool:
+    """Tell whether a job has registered undos, even if they have run; False if that is unknown."""
+    if status.ending and any(_UNDO_LABEL in line.name for line in status.ending.journal):
+        return True
+    prefix = FlowKeys(job_space.places, status.id).prefix + RECORDS.encode()
+    with if_permitted():
+        async for page in Pages(job_space.client, prefix, limit=PAGE_KEYS, keys_only=True):
+            if any(map(_is_undo_key, page.kvs)):
+                return True
+    return False
+
+
+def _is_undo_key(kv: KeyValue) -> bool:
+    return b"/" + _UNDO_LABEL.encode() in kv.key
 
 
 async def find_undone_jobs(job_space: JobSpace, job_ids: Sequence[JobId]) -> list[JobId]:
@@ -83,7 +101,7 @@ async def _find_pending_undos(job_space: JobSpace, start: JobId) -> list[JobId]:
     async for page in Pages(
         job_space.client, flows + start.encode(), limit=PAGE_KEYS, keys_only=True
     ):
-        keys = [kv.key for kv in page.kvs if b"/@undo." in kv.key]
+        keys = [kv.key for kv in page.kvs if _is_undo_key(kv)]
         for kv in filter(None, await read_keys(job_space.client, keys)):
             if is_pending_undo(kv.value) and (job := job_under(flows, kv.key)):
                 jobs[job] = None
