@@ -32,7 +32,6 @@ NOT_STORED = (
     "jobs.fields.owners.Spawner", "jobs.operations.shared_spawns", "jobs.operations.stop_reach",
     "jobs.waiting_rows", "jobs.operations.row_cancellation", "app.operations.LocalScheduleChange",
     "app.operations._ScheduleChange",
-    "jobs.fields.owners.Spawner", "jobs.operations.shared_spawns",
     "jobs.queries.error_groups", "pipelines.review", "pipelines.items.comparison",
     # Parts of records, which are only read.
     "doctor.celery_backlogs", "pipelines.repair._PauseSettings",
