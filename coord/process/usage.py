@@ -34,33 +34,39 @@ def own_memory() -> Memory:
 
 
 def resident_bytes(pid: int) -> int:
-    """Return the resident memory of another process."""
+    """Return the resident memory of a process.
+
+    On Linux this omits mapped files, whose pages the system can drop whenever it needs memory.
+    """
     if sys.platform == "linux":
-        try:
-            with open(f"/proc/{pid}/statm", "rb") as statm:
-                return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-        except OSError, ValueError, IndexError:
-            return 0
+        with suppress(OSError):
+            return _read_difference(f"/proc/{pid}/status", b"VmRSS:", b"RssFile:")
     else:
-        try:
+        with suppress(psutil.Error):
             return int(psutil.Process(pid).memory_info().rss)
-        except psutil.Error:
-            return 0
+    return 0
 
 
 def proportional_bytes(pid: int) -> int:
-    """Return the resident memory of a process, with shared pages divided among their users.
+    """Like `resident_bytes`, with shared pages divided among their users.
 
     This takes some milliseconds for each GiB. Other systems than Linux omit shared pages.
     """
     if sys.platform == "linux":
         for name in ("smaps_rollup", "smaps"):  # some sandboxes have only the long form
-            with suppress(OSError), open(f"/proc/{pid}/{name}", "rb") as lines:
-                return sum(int(line.split()[1]) << 10 for line in lines if line[:4] == b"Pss:")
+            with suppress(OSError):
+                return _read_difference(f"/proc/{pid}/{name}", b"Pss:", b"Pss_File:")
     else:
         with suppress(psutil.Error):
             return int(psutil.Process(pid).memory_full_info().uss)
     return 0
+
+
+def _read_difference(path: str, total: bytes, part: bytes) -> int:
+    """Return the bytes in the lines `total` of a file in /proc, minus those in the lines `part`."""
+    with open(path, "rb") as file:
+        rows = [line.split() for line in file if line.startswith((total, part))]
+    return sum(int(kib) if label == total else -int(kib) for label, kib, *_ in rows) << 10
 
 
 def release_free_memory() -> None:

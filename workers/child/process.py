@@ -25,7 +25,7 @@ from operator import attrgetter
 from types import FrameType
 from typing import Any, NamedTuple, NoReturn
 
-from coord.process.usage import own_memory
+from coord.process.usage import own_memory, resident_bytes
 from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child.loggers import LoggerSettings, snapshot
 
@@ -249,8 +249,8 @@ class _ForkSignalGuard:
 
 
 def rss_bytes() -> int:
-    """Return the resident memory in bytes; 0 if unknown."""
-    return own_memory().resident
+    """Return the resident memory in bytes, without mapped files; 0 if unknown."""
+    return resident_bytes(os.getpid())
 
 
 def address_space_bytes() -> int:
