@@ -27,7 +27,7 @@ def load_app(path: str, include: Iterable[str] = ()) -> App:
     """Import an application and the modules that it includes.
 
     Lazy imports of the application's own modules are resolved, so that all its job functions are
-    declared, and a module that is broken fails now.
+    declared, and a syntax error in one of them fails now.
 
     If DJANGO_SETTINGS_MODULE is set, Django is set up first, and broken or old database connections
     are closed around each job.

@@ -9,7 +9,6 @@ import logging
 import os
 import sys
 import sysconfig
-import traceback
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache, partial
 from importlib.machinery import ModuleSpec
@@ -61,11 +60,11 @@ class OwnModules:
     def resolve_lazy_imports(self) -> None:
         """Import the own modules that are imported lazily, and those that they import in turn.
 
-        A module that is unavailable on this machine stays lazy, with a warning. Lazy imports are a
-        common way to make a feature optional.
+        A module that cannot load stays lazy, with a warning, so only the jobs that use it fail.
+        Lazy imports are a common way to make a feature optional.
 
         Raises:
-            Exception: whatever else one of these imports raises.
+            SyntaxError, ImportError: the application's code cannot load on any machine.
         """
         tried = set[tuple[str, str]]()
         while pending := {key: run for key, run in self._find_pending() if key not in tried}:
@@ -73,26 +72,21 @@ class OwnModules:
             for (target, _), run_import in pending.items():
                 try:
                     run_import()
-                except Exception as error:
-                    if not self._means_unavailable(error):
+                except (Exception, SystemExit) as error:
+                    if self._fails_everywhere(error):
                         raise
-                    _warn_once(f"the lazy import of {target} will fail when it is used: {error}")
+                    reason = f"{type(error).__name__}: {error}"
+                    _warn_once(f"the lazy import of {target} will fail when it is used: {reason}")
 
-    def _means_unavailable(self, error: BaseException | None) -> bool:
-        """Return whether an import has failed for lack of something, and not because of a bug.
+    def _fails_everywhere(self, error: BaseException) -> bool:
+        """Tell whether an import has met a syntax error, or a wrong import of an own module.
 
-        That is so if a library is missing or does not load, or if a module raises `ImportError`
-        itself. A module may also replace such an error with its own advice.
+        Any other error may depend on the machine: its libraries, devices, files or environment.
         """
-        if error is None or isinstance(error, SyntaxError):
-            return False
-        if isinstance(error, ImportError) and error.name and error.name in self:
-            return False
-        if (module := _find_failed_module(error)) and module not in self:
-            return True
         if isinstance(error, ImportError):
-            return not (error.name_from or str(error).startswith("attempted relative import"))
-        return self._means_unavailable(error.__context__)
+            is_relative = str(error).startswith("attempted relative import")
+            return is_relative or bool(error.name and error.name in self)
+        return isinstance(error, SyntaxError)
 
     def _find_pending(self) -> Iterator[tuple[tuple[str, str], Callable[[], object]]]:
         """Yield the target and the variable of each lazy import, with a call that runs it."""
@@ -129,16 +123,6 @@ class OwnModules:
 @cache
 def _warn_once(message: str) -> None:
     log.warning("%s", message)
-
-
-def _find_failed_module(error: BaseException) -> str:
-    """Return the name of the innermost module whose import an error has ended; "" for none."""
-    specs = [
-        frame.f_globals.get("__spec__")
-        for frame, _ in traceback.walk_tb(error.__traceback__)
-        if frame.f_code.co_name == "<module>"
-    ]
-    return next((spec.name for spec in reversed(specs) if spec), "")
 
 
 def _is_library(package: ModuleSpec) -> bool:

@@ -67,6 +67,7 @@ def test_own_modules_are_imported_and_libraries_stay_lazy(tmp_path, lazy, option
     loaded = run(tmp_path, LOAD, *options)
     assert loaded.stdout == "first in_namespace indirect relative second send\n", loaded.stderr
     assert loaded.stderr.count("No module named 'not_installed'") == 1
+    assert "a library was imported" not in loaded.stderr
 
 
 @pytest.mark.parametrize(
@@ -90,13 +91,17 @@ UNAVAILABLE = {
     "platform": "raise ImportError('only for Windows')",
     "no_driver": "import needs_driver",
     "no_extension": "import extension",
+    "no_variable": "import os; os.environ['A_VARIABLE_THAT_IS_NOT_SET']",
+    "no_file": "open('weights.bin')",
+    "empty_settings": "import json; json.loads('')",
+    "older_library": "from json import missing",
+    "exits": "raise SystemExit('no GPU')",
 }
 BROKEN = {
     "typo_in_fallback": (GUARDED + "import typo", "SyntaxError"),
-    "removed_name": ("from json import missing", "cannot import name 'missing'"),
+    "removed_name": ("from shop import missing", "cannot import name 'missing'"),
     "relative": ("from .. import other", "attempted relative import"),
-    "bad_call": ("import json; json.loads('')", "JSONDecodeError"),
-    "loaded_by_library": ("import loads_plugin", "NameError"),
+    "loaded_by_library": ("import loads_plugin", "SyntaxError"),
 }
 LIBRARIES = {
     "needs_driver.py": "raise OSError('no driver')",
@@ -117,7 +122,7 @@ def test_optional_modules_that_cannot_work_on_this_machine_stop_nothing(tmp_path
 @pytest.mark.parametrize(("source", "error"), BROKEN.values(), ids=BROKEN)
 def test_a_bug_does_not_count_as_an_unavailable_library(tmp_path, source, error):
     files = {"shop.py": f"{BASE}lazy import mail", "mail.py": source}
-    files |= {"typo.py": "(", "plugin.py": "undefined"}
+    files |= {"typo.py": "(", "plugin.py": "("}
     write(tmp_path, files | LIBRARIES | installed(*LIBRARIES))
     loaded = run(tmp_path, LOAD)
     assert loaded.returncode
