@@ -774,13 +774,16 @@ def rewind_state(
         if record.kind is Kind.STATE
     }
     affected_states = dict.fromkeys([states.pop(name) for name in deleted_names if name in states])
-    remaining_values = {state: records[name].value for name, state in states.items()}
-    return [
-        ops.put(keys.state(state), remaining_values[state])
-        if state in remaining_values
-        else ops.delete(keys.state(state))
-        for state in affected_states
-    ]
+    remaining = {state: records[name] for name, state in states.items()}
+    operations: list[TxnOp] = []
+    for state in affected_states:
+        if (record := remaining.get(state)) is None:
+            operations.append(ops.delete(keys.state(state)))
+            continue
+        operations.append(ops.put(keys.state(state), record.value))
+        if record.types:
+            operations.append(ops.put(keys.state_note(state), record.types))
+    return operations
 
 
 async def reopen(job_space: JobSpace, status: JobStatus) -> PendingTxn:

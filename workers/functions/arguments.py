@@ -205,7 +205,7 @@ class Signature:
         """Return the type note of a result; `is_passed_on` if other functions may receive it.
 
         Raises:
-            BadArguments: the result would lose the value of an excluded field.
+            BadArguments: a private attribute or an excluded field would change on arrival.
         """
         hint = UNKNOWN if is_passed_on else self.declared_result
         return self._describe("the result", result, hint, lambda: to_plain(result))
@@ -240,8 +240,8 @@ class Signature:
             return ""
         if is_argument and is_replaying():
             note = OptionalNote(note)
-        elif writer.refusal:
-            raise BadArguments(f"{self._name}: {subject}: {writer.refusal}")
+        elif refusal := writer.find_refusal():
+            raise BadArguments(f"{self._name}: {subject}: {refusal}")
         if writer.undeclared and is_argument and body_here.get() is None:
             raise BadArguments(
                 f"{self._name}: {subject} has a {writer.undeclared.__qualname__}, which would "

@@ -37,7 +37,6 @@ from coord.errors import CoordError, Misuse, Refused
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.workers.codecs.chain import OUTPUT, RESULT, Codecs, run_without_blocking
-from coord.workers.codecs.sealing import unseal_async
 from coord.workers.codecs.type_notes import RESULT_NOTE, pad_note, unseal_note
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
 from coord.workers.functions.context import (
@@ -67,7 +66,10 @@ lazy from coord.recipes.progress import Progress
 lazy from coord.workers.functions.driven import driven
 lazy from coord.workers.functions.job_log import AttemptLog, LogReader
 lazy from coord.workers.functions.publications import (
+    StoredItem,
+    StoredState,
     StreamItem,
+    decode_published,
     follow_state,
     follow_stream,
     read_state,
@@ -268,7 +270,7 @@ class AsyncJobHandle[R]:
             Undecodable, StorageUnavailable: the codecs cannot read it.
         """
         refuse_in_body("get_state")
-        stored = await read_state(await self._get_store(), self.id, name)
+        stored = await read_state(await self._get_store(), self.id, name, kind)
         return default if stored is None else await self._decode_published(name, stored, kind)
 
     async def wait_for_state(
@@ -291,7 +293,7 @@ class AsyncJobHandle[R]:
         refuse_in_body("wait_for_state")
         refuse_uncommitted(self.id, is_wait=True)
         store = await self._get_store()
-        values = driven(store, follow_state(store, self.id, name))
+        values = driven(store, follow_state(store, self.id, name, kind))
         last_value_text = "not set"
         timeout_message = f"state {name!r} of job {self.id} has not reached the expected value"
         async with (
@@ -331,7 +333,7 @@ class AsyncJobHandle[R]:
         async with aclosing(driven(store, follow_stream(store, self.id, name, offset))) as batches:
             async for items in batches:
                 for item in items:
-                    value = await self._decode_published(name, item.value, kind)
+                    value = await self._decode_published(name, item, kind)
                     yield StreamItem(value, item.offset, item.step, item.index)
 
     async def logs(self) -> list[AttemptLog]:
@@ -424,13 +426,10 @@ class AsyncJobHandle[R]:
         message = (self.codecs or Codecs(())).decode_progress(report.message)
         return msgspec.structs.replace(report, message=message)
 
-    async def _decode_published(self, name: str, stored: bytes, kind: Any) -> Any:
-        """Decode a state or stream value; raise Misuse if it is not of the type `kind`."""
-        packed = await unseal_async(self.codecs, stored)
-        try:
-            return convert(msgspec.msgpack.decode(packed), kind)
-        except (msgspec.ValidationError, TypeError) as error:
-            raise Misuse(f"{name} of job {self.id}: {error}") from None
+    async def _decode_published(
+        self, name: str, stored: StoredItem | StoredState, kind: Any
+    ) -> Any:
+        return await decode_published(stored, kind, self.codecs, f"{name} of job {self.id}")
 
     async def _get_store(self) -> JobStore:
         """Return the job store, connecting first if necessary."""
@@ -451,8 +450,8 @@ def plain_signal(name: str, value: object, codecs: Codecs | None) -> object:
         plain = to_checked_plain(value)
         writer = NoteWriter()
         note = encode_note(writer.describe(value, UNKNOWN), plain)
-        if writer.refusal and not is_replaying():
-            raise ValueError(writer.refusal)
+        if not is_replaying() and (refusal := writer.find_refusal()):
+            raise ValueError(refusal)
         if not note:
             return plain
         note = pad_note(note) if codecs and codecs.encrypts else note

@@ -7,14 +7,18 @@ sends no request while nothing changes.
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
+from typing import Any
 
 import msgspec
 
 from coord.client import ops
+from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch, only
 from coord.recipes.parts.paging import read_page
 from coord.recipes.progress import Progress
+from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.sealing import unseal_async
 from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.errors import JobFailed
 from coord.workers.jobs.fields.names import check_name
@@ -23,6 +27,9 @@ from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.queries.lookup import find_moved, find_surely
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.values.allowed_classes import allowed_by
+from coord.workers.values.conversion import convert
+from coord.workers.values.note_reader import UNREAD, read_with_note
 
 PAGE_ITEMS = 1_000
 OFFSET_MAX = 2**63
@@ -45,7 +52,24 @@ class StreamItem[T](msgspec.Struct, frozen=True, array_like=True):
     index: int
 
 
-_decode_item = msgspec.msgpack.Decoder(StreamItem[bytes]).decode
+class StoredItem(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+    """A `StreamItem` with an encoded value, and the encoded type note of that value."""
+
+    value: bytes
+    offset: int
+    step: str
+    index: int
+    note: bytes = b""  # which 0.13.0 ignores
+
+
+class StoredState(msgspec.Struct, frozen=True):
+    """The encoded value of a state, and an encoded type note, which may be of an earlier value."""
+
+    value: bytes
+    note: bytes
+
+
+_decode_item = msgspec.msgpack.Decoder(StoredItem).decode
 
 
 def item_name(stream: str, offset: int) -> str:
@@ -53,30 +77,62 @@ def item_name(stream: str, offset: int) -> str:
     return f"{stream}/{offset:016x}"
 
 
-async def read_state(store: JobStore, job_id: JobId, name: str) -> bytes | None:
-    """Return the encoded value of a state; None if it was not set.
+async def decode_published(
+    stored: StoredItem | StoredState, kind: Any, codecs: Codecs | None, subject: str
+) -> Any:
+    """Return a published value as the type `kind`. Objects are restored, and input is validated.
+
+    Raises:
+        Misuse: the value is not of that type; the message begins with `subject`.
+        Undecodable, StorageUnavailable: see Codec.
+    """
+    plain = msgspec.msgpack.decode(await unseal_async(codecs, stored.value))
+    if stored.note and not allowed_by(kind).is_plain:
+        note = msgspec.msgpack.decode(await unseal_async(codecs, stored.note))
+        if (value := read_with_note(note, plain, kind, "")) is not UNREAD:
+            return value
+    try:
+        return convert(plain, kind)
+    except (msgspec.ValidationError, TypeError) as error:
+        raise Misuse(f"{subject}: {error}") from None
+
+
+async def read_state(store: JobStore, job_id: JobId, name: str, kind: Any) -> StoredState | None:
+    """Return a state, with its note if the type `kind` needs that; None if it was not set.
 
     Raises:
         UnknownJob: the job is unknown, or no longer known.
     """
-    kv = only(await store.client.get(FlowKeys(store.places, job_id).state(name)))
+    keys = FlowKeys(store.places, job_id)
+    kv = only(await store.client.get(keys.state(name)))
+    stored = await _add_note(store, kv, keys.state_note(name), kind) if kv else None
     status = await find_moved(store.job_space, job_id)
-    if status.id != job_id:
-        return await read_state(store, status.id, name)
-    return kv.value if kv else None
+    return stored if status.id == job_id else await read_state(store, status.id, name, kind)
 
 
-async def follow_state(store: JobStore, job_id: JobId, name: str) -> AsyncGenerator[bytes]:
-    """Yield the encoded value of a state once it has one, and after each change until the end.
+async def follow_state(
+    store: JobStore, job_id: JobId, name: str, kind: Any
+) -> AsyncGenerator[StoredState]:
+    """Like `read_state`, once the state has a value, and after each change until the job's end.
 
     Raises:
         JobFailed, UnknownJob, NotKept: as when waiting for the result of the job.
     """
     job_id = (await find_moved(store.job_space, job_id)).id
-    key = FlowKeys(store.places, job_id).state(name)
-    async with aclosing(_follow_value(store, job_id, key)) as values:
-        async for value in values:
-            yield value
+    keys = FlowKeys(store.places, job_id)
+    async with aclosing(_follow_value(store, job_id, keys.state(name))) as kvs:
+        async for kv in kvs:
+            yield await _add_note(store, kv, keys.state_note(name), kind)
+
+
+async def _add_note(store: JobStore, state: KeyValue, note_key: bytes, kind: Any) -> StoredState:
+    if allowed_by(kind).is_plain:
+        return StoredState(state.value, b"")
+    note = None
+    with UntilCompacted():  # at the value's revision, because another one may have followed
+        note = only(await store.client.get(note_key, revision=state.mod_revision))
+    note = note or only(await store.client.get(note_key))  # a restore may have written it later
+    return StoredState(state.value, note.value if note else b"")
 
 
 async def follow_progress(store: JobStore, job_id: JobId) -> AsyncGenerator[Progress]:
@@ -87,12 +143,12 @@ async def follow_progress(store: JobStore, job_id: JobId) -> AsyncGenerator[Prog
     """
     job_id = (await find_moved(store.job_space, job_id)).id
     key = store.places.progress + job_id.encode()
-    async with aclosing(_follow_value(store, job_id, key)) as values:
-        async for value in values:
-            yield msgspec.json.decode(value, type=Progress)
+    async with aclosing(_follow_value(store, job_id, key)) as kvs:
+        async for kv in kvs:
+            yield msgspec.json.decode(kv.value, type=Progress)
 
 
-async def _follow_value(store: JobStore, job_id: JobId, key: bytes) -> AsyncGenerator[bytes]:
+async def _follow_value(store: JobStore, job_id: JobId, key: bytes) -> AsyncGenerator[KeyValue]:
     """Yield a key's value, and each change to it, until the job has ended."""
     last_value = None
     async with aclosing(
@@ -102,12 +158,12 @@ async def _follow_value(store: JobStore, job_id: JobId, key: bytes) -> AsyncGene
             for kv in kvs:
                 if kv.value != last_value:
                     last_value = kv.value
-                    yield last_value
+                    yield kv
 
 
 async def follow_stream(
     store: JobStore, job_id: JobId, name: str, offset: int
-) -> AsyncGenerator[list[StreamItem[bytes]]]:
+) -> AsyncGenerator[list[StoredItem]]:
     """Yield the items of a stream from an offset on, in batches, until the job has ended.
 
     Raises:

@@ -231,7 +231,9 @@ class Runnable:
         try:
             return self._signature.result_note(result, is_passed_on=running.job.is_staged)
         except BadArguments as error:
-            raise NoRetry(str(error)) from None
+            raise NoRetry(
+                f"the function has finished and had its effects, but its result is refused: {error}"
+            ) from None
 
     def _make_codec(self, codecs: Codecs, running: Running) -> _AttemptCodec:
         write_note = partial(self._write_result_note, running)

@@ -84,8 +84,8 @@ def with_given_types(
 def _write_note_without_signature(name: str, value: object, plain: object) -> str:
     writer = NoteWriter()
     root = writer.describe(value, UNKNOWN)
-    if writer.refusal:
-        raise BadArguments(f"argument {name!r}: {writer.refusal}")
+    if refusal := writer.find_refusal():
+        raise BadArguments(f"argument {name!r}: {refusal}")
     return encode_note(root, plain)
 
 

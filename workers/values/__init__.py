@@ -5,6 +5,7 @@ Plain form:
   annotation_forms  reduces an annotation to classes and unions
   conversion        converts input part by part, if no library knows its whole annotation
   pydantic_types    converts and validates the types of Pydantic
+  excluded_fields   finds the fields that a class excludes, and removes them from plain forms
   rounding          numbers in requests and files that a float cannot hold
 
 Type notes, which record what the plain form loses:
@@ -13,6 +14,7 @@ Type notes, which record what the plain form loses:
   allowed_classes   the classes that an annotation allows
   class_traits      whether creating an object of a class runs code
   rebuilding        lets an object's own code create the attributes that are not stored
+  unstored_attributes  checks that these attributes will have the same values on arrival
   object_state      the attributes of an object that its plain form loses
   older_notes       the private attributes in the notes of an earlier release
 

@@ -24,6 +24,7 @@ from coord.workers.values.annotation_forms import (
 from coord.workers.values.classes import SCALARS
 from coord.workers.values.plain import MAPPINGS, builtin_container_of, to_plain
 from coord.workers.values.pydantic_types import list_sent_fields, validator_of
+lazy from coord.workers.values.excluded_fields import is_field_info
 
 FROZENDICT = "builtins:frozendict"
 CONTAINERS: dict[str, Any] = {cls.__name__: cls for cls in (list, tuple, set, frozenset, dict)} | {
@@ -286,7 +287,8 @@ def _list_fields(hint: Any) -> tuple[Field, ...]:
     keys: Sequence[str | int]
     if dataclasses.is_dataclass(cls):
         for field in dataclasses.fields(cls):
-            defaults[field.name] = _make_default(field.default, field.default_factory)
+            default = getattr(cls, "__pydantic_fields__", {}).get(field.name, field.default)
+            defaults[field.name] = _make_default(default, field.default_factory)
         names = list(defaults)
         keys = names
     elif attrs.has(cls):
@@ -313,6 +315,10 @@ def _list_fields(hint: Any) -> tuple[Field, ...]:
 def _make_default(default: object, factory: object) -> Callable[[], object] | None:
     if callable(factory):
         return factory
+    if is_field_info(default):
+        field: Any = default
+        make = functools.partial(field.get_default, call_default_factory=True, validated_data={})
+        return None if field.is_required() else make
     return None if default is dataclasses.MISSING or default is attrs.NOTHING else lambda: default
 
 

@@ -28,6 +28,7 @@ from coord.workers.values.pydantic_types import (
     validator_of,
 )
 from coord.workers.values.rebuilding import POST_INIT_HOOKS
+lazy from coord.workers.values.excluded_fields import exclusions_of
 
 _CACHE_SIZE = 4096
 _REWRITING_SETTINGS = ("str_", "revalidate_instances")  # prefixes in Pydantic's configuration
@@ -47,9 +48,12 @@ class ClassTraits:
         has_union_with_code: whether `union_runs_code` is true for one of its fields.
         hidden: the fields whose values cannot be read from the plain form.
         excluded: those of them that a model declares with `exclude=True`.
+        has_exclusions: whether it excludes any field, always or for some values.
         has_private: whether it is a model with private attributes.
         invalid_defaults: by field, a default that the field's annotation does not allow.
         digest: a hash of the names and types of its fields; never 0.
+        partial_digest: the digest for an object whose excluded fields are not stored. Outside
+            models, 0.13.0 cannot give such fields their defaults, so this makes it validate them.
     """
 
     is_validated: bool
@@ -58,15 +62,21 @@ class ClassTraits:
     has_union_with_code: bool
     hidden: tuple[str, ...]
     excluded: tuple[str, ...]
+    has_exclusions: bool
     has_private: bool
     invalid_defaults: Mapping[str, object]
     digest: int
+    partial_digest: int
 
     @property
     def is_passive(self) -> bool:
         """Whether validating the plain form of a well-typed object gives an equal object."""
         return self.is_table or not (
-            self.runs_code or self.has_union_with_code or self.hidden or self.invalid_defaults
+            self.runs_code
+            or self.has_union_with_code
+            or self.hidden
+            or self.has_exclusions
+            or self.invalid_defaults
         )
 
 
@@ -75,6 +85,8 @@ def traits_of(cls: Any) -> ClassTraits:
     """Return the traits of a dataclass, attrs class, struct, named tuple or Pydantic model."""
     fields = fields_of(cls)
     defaults = field_defaults(cls) or {}
+    outline = sorted((field.name, _outline(field.hint)) for field in fields)
+    exclusions = exclusions_of(cls)
     return ClassTraits(
         is_validated=hasattr(cls, "__pydantic_validator__"),
         is_table=is_model(cls) and bool(cls.model_config.get("table")),
@@ -82,6 +94,7 @@ def traits_of(cls: Any) -> ClassTraits:
         has_union_with_code=any(union_runs_code(allowed_by(field.hint)) for field in fields),
         hidden=_list_hidden_fields(cls),
         excluded=list_excluded_fields(cls),
+        has_exclusions=bool(exclusions),
         has_private=is_model(cls) and bool(cls.__private_attributes__),
         invalid_defaults={
             field.name: default
@@ -89,7 +102,10 @@ def traits_of(cls: Any) -> ClassTraits:
             if _is_invalid_default(default := defaults.get(field.name, ...), field.hint)
             and not (default is None and is_model(cls))  # its plain form omits that
         },
-        digest=_hash(sorted((field.name, _outline(field.hint)) for field in fields)),
+        digest=_hash(outline),
+        partial_digest=_hash(
+            [each for each in outline if is_model(cls) or each[0] not in exclusions]
+        ),
     )
 
 

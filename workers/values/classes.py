@@ -12,8 +12,8 @@ import sys
 import typing
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
-from datetime import datetime, timedelta
+from contextlib import nullcontext, suppress
+from datetime import datetime, time, timedelta
 from decimal import Decimal
 from importlib.util import find_spec
 from typing import Any
@@ -27,20 +27,17 @@ from coord.workers.values import http_values
 from coord.workers.values.annotation_forms import UNIONS
 from coord.workers.values.former_classes import present_name
 from coord.workers.values.plain import MAPPINGS, from_plain, to_plain
-from coord.workers.values.pydantic_types import (
-    copy_containers,
-    has_default_value,
-    list_excluded_fields,
-    missing_sentinel,
-)
+from coord.workers.values.pydantic_types import copy_containers, missing_sentinel
 from coord.workers.values.qualified_names import find_loaded, qualified_name
 from coord.workers.values.rebuilding import Attributes, rebuild
+lazy from coord.workers.values.excluded_fields import is_field_info, list_omitted_fields
 
 _moved_classes: dict[str, type] = {}
 FACTORY: Any = sentinel("FACTORY")  # stands for the default of a field that a function makes
 SCALARS = frozenset((type(None), bool, int, float, str, bytes))
 LEVEL_9 = "@level-9"
 """Marks the parts of a shape that workers below format level 9 ignore; see `split`."""
+_UNSET_SHAPE = ("msgspec-unset", None)
 _COLLECTIONS: dict[str, Any] = {cls.__name__: cls for cls in (list, tuple, set, frozenset, deque)}
 _MAPPINGS: dict[str, Any] = {cls.__name__: cls for cls in (dict, Counter, OrderedDict)} | {
     f"defaultdict({factory.__name__})": functools.partial(defaultdict, factory)
@@ -94,6 +91,63 @@ def fields_of(value: Any) -> dict[str, Any]:
     """Return the fields of an object of a data class, including the extra ones of a model."""
     fields = {name: getattr(value, name) for name in field_defaults(type(value)) or ()}
     return fields | (getattr(value, "__pydantic_extra__", None) or {})
+
+
+def undeclared_attributes(value: Any) -> dict[str, Any]:
+    """Return the attributes of an object that are neither fields nor cached properties.
+
+    For a Pydantic model, these are its private attributes.
+    """
+    cls = type(value)
+    if hasattr(cls, "model_construct"):
+        return getattr(value, "__pydantic_private__", None) or {}
+    attributes = getattr(value, "__dict__", {})
+    fields = field_defaults(cls) or {}
+    if attributes.keys() <= fields.keys():
+        return {}
+    return {
+        name: attribute
+        for name, attribute in attributes.items()
+        if not (name in fields or name.startswith("__"))
+        and not hasattr(inspect.getattr_static(cls, name, None), "__get__")
+    }
+
+
+def private_attributes(value: Any) -> dict[str, Any]:
+    """Return the `undeclared_attributes` whose names begin with an underscore."""
+    attributes = undeclared_attributes(value)
+    return attributes and {name: attributes[name] for name in attributes if name.startswith("_")}
+
+
+def has_default_value(value: Any, name: str) -> bool:
+    """Tell whether a field of an object would get an equivalent value if it was not given."""
+    cls = type(value)
+    attribute = getattr(value, name, None)
+    field = getattr(cls, "__pydantic_fields__", {}).get(name)
+    default = (field_defaults(cls) or {})[name]
+    if hasattr(cls, "model_construct"):
+        # A factory may make another value each time, such as a client. A container can be filled.
+        is_given = name in value.__pydantic_fields_set__
+        if default is FACTORY and not (is_given or isinstance(attribute, list | dict | set)):
+            return True
+    try:
+        if field is None and is_field_info(default):
+            field = default
+        if field is not None:
+            default = field.get_default(call_default_factory=True, validated_data=fields_of(value))
+        elif default is FACTORY:
+            default = _find_factory(cls, name)()
+        return bool(attribute is default or attribute == default)
+    except Exception:  # noqa: BLE001 - factories and comparisons are user code
+        return False
+
+
+def _find_factory(cls: Any, name: str) -> Any:
+    if dataclasses.is_dataclass(cls):
+        return cls.__dataclass_fields__[name].default_factory
+    if attrs.has(cls):
+        return attrs.fields_dict(cls)[name].default.factory  # type: ignore[union-attr]
+    return next(each for each in msgspec.structs.fields(cls) if each.name == name).default_factory
 
 
 def classes_in(annotation: Any) -> Iterator[type]:
@@ -192,8 +246,8 @@ def _get_generic_metadata(cls: Any) -> Mapping[str, Any]:
 
 
 def zone_name_of(value: object) -> str:
-    """Return the name of the time zone of a datetime, whose plain form has only the offset."""
-    zone = value.tzinfo if isinstance(value, datetime) else None
+    """Return the name of the time zone of a datetime or a time, which its plain form lacks."""
+    zone = value.tzinfo if isinstance(value, datetime | time) else None
     return zone.key if isinstance(zone, ZoneInfo) and zone.key else ""
 
 
@@ -236,6 +290,8 @@ def split(value: Any, *, with_private: bool = True) -> tuple[Any, Any]:
       the shapes of its items
     - ("hex", None), ("zone", zone name) or ("http", library), for a large integer, a datetime with
       a named zone, or an object of an HTTP library; a time that its zone skips adds LEVEL_9
+    - ("time-zone", zone name) or ("msgspec-unset", None), for a time of day with a named zone, or
+      for `msgspec.UNSET`; a field with that value is missing from the plain form
 
     Without `with_private`, it omits private attributes, and the excluded fields that have their
     defaults. LEVEL_9 among the fields of an object then tells `join` to run the object's code.
@@ -248,7 +304,7 @@ def split(value: Any, *, with_private: bool = True) -> tuple[Any, Any]:
 @attrs.define
 class _Splitter:
     _with_private: bool
-    _incomplete_models: int = 0
+    _incomplete_objects: int = 0
 
     def split(self, value: Any) -> tuple[Any, Any]:
         cls = type(value)
@@ -276,7 +332,11 @@ class _Splitter:
                 shapes = [shape for _, shape in items]
                 is_plain = name == "list" and not any(shapes)
                 return tuple(plain for plain, _ in items), None if is_plain else (name, shapes)
+        if value is msgspec.UNSET:
+            return None, _UNSET_SHAPE
         if zone := zone_name_of(value):
+            if isinstance(value, time):
+                return to_plain(value), ("time-zone", zone)
             return to_plain(value), ("zone", zone, *[LEVEL_9] * _needs_clock_time(value))
         if library := http_values.library_of(cls):
             return http_values.split(value), ("http", library)
@@ -286,31 +346,27 @@ class _Splitter:
         """Return the plain fields and the shape of a data class instance or Pydantic model."""
         cls = type(value)
         is_model = hasattr(value, "model_construct")
-        incomplete_before = self._incomplete_models
+        incomplete_before = self._incomplete_objects
         attributes = fields_of(value)
-        private = getattr(value, "__pydantic_private__", None) or {}
-        if not is_model:  # with what its constructor has computed
-            attributes |= {
-                name: attribute
-                for name, attribute in getattr(value, "__dict__", {}).items()
-                if not hasattr(cls, name) and not name.startswith("__")
-            }
-        elif (missing := missing_sentinel()) is not None:  # it is restored as a default
+        undeclared = undeclared_attributes(value)
+        if (missing := missing_sentinel()) is not None and is_model:  # it is restored as a default
             attributes = {name: each for name, each in attributes.items() if each is not missing}
         if not self._with_private:
-            self._incomplete_models += bool(private)
-            private = {}
-            for name in list_excluded_fields(cls):
+            private = private_attributes(value)
+            self._incomplete_objects += bool(private)
+            undeclared = {name: each for name, each in undeclared.items() if name not in private}
+            for name in list_omitted_fields(value):
                 if has_default_value(value, name):
                     attributes.pop(name, None)
         fields = {name: self.split(attribute) for name, attribute in attributes.items()}
-        for name, attribute in private.items():
-            with suppress(TypeError):  # such as a connection, which the model creates again
+        for name, attribute in undeclared.items():
+            # An attribute that cannot be stored, such as a connection, may have a default instead.
+            with suppress(TypeError) if is_model or hasattr(cls, name) else nullcontext():
                 fields[name] = self.split(attribute)
         shapes = {name: shape for name, (_, shape) in fields.items() if shape}
-        if self._incomplete_models > incomplete_before:
+        if self._incomplete_objects > incomplete_before:
             shapes[LEVEL_9] = None
-        plain = {name: plain_field for name, (plain_field, _) in fields.items()}
+        plain = {name: part for name, (part, shape) in fields.items() if shape is not _UNSET_SHAPE}
         if not is_model:
             return plain, (qualified_name(cls), shapes)
         name = qualified_name(_get_generic_metadata(cls)["origin"] or cls)
@@ -340,6 +396,25 @@ def is_kept_exactly(value: Any) -> bool:
     return cls in (frozendict, *_COLLECTIONS.values()) and getattr(value, "maxlen", None) is None
 
 
+def _join_datetime(plain: str, zone_name: str, keeps_clock_time: object = None) -> datetime:
+    moment: datetime = from_plain(plain, datetime)
+    return (
+        in_zone(moment, zone_name) if keeps_clock_time else moment.astimezone(ZoneInfo(zone_name))
+    )
+
+
+_SINGLE_VALUES: dict[str, Callable[..., object]] = {
+    "zone": _join_datetime,
+    "time-zone": lambda plain, zone_name: from_plain(plain, time).replace(
+        tzinfo=ZoneInfo(zone_name)
+    ),
+    "hex": lambda plain, _: int(plain, 16),
+    "http": http_values.join,
+    _UNSET_SHAPE[0]: lambda *_: msgspec.UNSET,
+}
+"""By the name of a shape without parts, the function that restores its value."""
+
+
 def join(plain: Any, shape: Any, likely: tuple[type, ...] = (), *, may_import: bool = True) -> Any:
     """Restore a value from the plain form and shape that `split` returned.
 
@@ -351,13 +426,8 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = (), *, may_import: b
     name, detail, *model_details = shape
     join_part = functools.partial(join, likely=likely, may_import=may_import)
     find = functools.partial(find_class, likely=likely, may_import=may_import)
-    if name == "zone":
-        moment = from_plain(plain, datetime)
-        return in_zone(moment, detail) if model_details else moment.astimezone(ZoneInfo(detail))
-    if name == "hex":
-        return int(plain, 16)
-    if name == "http":
-        return http_values.join(plain, detail)
+    if name in _SINGLE_VALUES:
+        return _SINGLE_VALUES[name](plain, detail, *model_details)
     if detail is None and model_details:
         return frozendict(join_part(plain, ("dict", model_details[1])))
     if name in _MAPPINGS:
@@ -381,7 +451,10 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = (), *, may_import: b
 
     def read_fields() -> Attributes:
         fields = copy_containers(plain) if runs_code else plain
-        return {key: join_part(field, detail.get(key)) for key, field in fields.items()}
+        joined = {key: join_part(field, detail.get(key)) for key, field in fields.items()}
+        for key in detail.keys() - fields.keys() - {LEVEL_9}:  # the fields that are UNSET
+            joined[key] = join_part(None, detail[key])
+        return joined
 
     if hasattr(cls, "model_construct") and (names := model_details[1:]):
         cls = _specialize(cls, names, tuple(map(find, names)), likely)

@@ -14,6 +14,7 @@ from coord.workers.values.allowed_classes import (
 )
 from coord.workers.values.annotation_forms import reduce_annotation
 from coord.workers.values.plain import from_plain
+from coord.workers.values.pydantic_types import run_after_validators
 from coord.workers.values.rebuilding import run_post_init
 
 
@@ -92,6 +93,7 @@ def instantiate(cls: Any, values: dict[str, object]) -> Any:
         if attrs.has(cls):
             attrs.validate(instance)
         run_post_init(instance)
+        run_after_validators(instance)
     except (TypeError, ValueError) as error:
         raise msgspec.ValidationError(str(error)) from None
     return instance

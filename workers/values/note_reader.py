@@ -6,13 +6,14 @@ the same fields here. Any other value is validated.
 """
 
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import date, datetime
+from datetime import date, datetime, time
 from enum import Enum
 from itertools import repeat
 from operator import itemgetter
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import msgspec
 
@@ -42,12 +43,12 @@ from coord.workers.values.class_traits import (
     traits_of,
     union_runs_code,
 )
-from coord.workers.values.classes import in_zone, restore_all, restore_object
+from coord.workers.values.classes import field_defaults, in_zone, restore_all, restore_object
 from coord.workers.values.conversion import convert, instantiate
 from coord.workers.values.object_state import restore_attribute
 from coord.workers.values.plain import from_plain
 from coord.workers.values.pydantic_types import copy_containers, validator_of
-from coord.workers.values.rebuilding import select_changes
+from coord.workers.values.rebuilding import select_attributes_to_reset
 
 UNREAD: Any = sentinel("UNREAD")
 _TIMES = {class_name(cls): cls for cls in (date, datetime)}
@@ -93,6 +94,11 @@ def read_with_note(note: str, plain: object, hint: Any, subject: str) -> Any:
     except Exception as error:  # noqa: BLE001 - constructors are user code
         _warn(subject, f"restoring it raised {type(error).__name__}")
     return UNREAD
+
+
+def restore_sent_object(plain: object, hint: Any, node: TypeNode) -> Any:
+    """Return an object as its receiver would get it, without warnings; raise if that fails."""
+    return _Builder("", restores=True).build(plain, hint, node)
 
 
 def _warn(subject: str, reason: str) -> None:
@@ -177,9 +183,11 @@ class _Builder:
         return convert(plain, hint)
 
     def _in_zone(self, value: Any, node: TypeNode) -> Any:
-        """Return a datetime in the zone of its node; any other value as it is."""
-        if node.zone and isinstance(value, datetime):
+        """Return a datetime or a time in the zone of its node; any other value as it is."""
+        if node.zone and isinstance(value, datetime | time):
             try:
+                if isinstance(value, time):
+                    return value.replace(tzinfo=ZoneInfo(node.zone))
                 return in_zone(value, node.zone)
             except KeyError, OSError, ValueError, OverflowError:
                 _warn(self._subject, f"the time zone {node.zone!r:.100} is not available here")
@@ -304,7 +312,8 @@ class _Builder:
     def _build_object(self, plain: Any, cls: Any, member: Member, node: TypeNode) -> Any:
         hint = member.hint if cls is member.cls else cls
         if self._restores and node.sent is not None:
-            if node.sent.digest == traits_of(cls).digest:
+            traits = traits_of(cls)
+            if node.sent.digest in (traits.digest, traits.partial_digest):
                 return self._restore_object(plain, cls, hint, node, node.sent)
             _warn(self._subject, f"the fields of {cls.__name__} have changed since it was sent")
         return self._validate_object(plain, cls, hint, node)
@@ -341,9 +350,11 @@ class _Builder:
         attributes = self._read_fields(plain, cls, hint, node, state)
         if sent.needs_constructor and not issubclass(cls, msgspec.Struct | tuple):
             with suppress(msgspec.ValidationError):  # the object was valid when it was sent
-                instance = self._validate_object(copy_for_code(plain), cls, hint, node)
+                # The plain form lacks the classes within the fields that are in the state.
+                restored = read_state() if state.keys() & (field_defaults(cls) or {}) else {}
+                instance = self._validate_object(copy_for_code(plain), cls, hint, node, restored)
                 unstored = {*traits_of(cls).hidden} - state.keys()
-                for name, attribute in select_changes(instance, attributes).items():
+                for name, attribute in select_attributes_to_reset(instance, attributes).items():
                     if not (name in unstored and hasattr(instance, name)):
                         object.__setattr__(instance, name, attribute)
                 return instance
@@ -377,19 +388,27 @@ class _Builder:
                 attributes[field.name] = self._read_attribute(part, cls, field.hint, node_of_part)
         return stored | attributes if is_model(cls) else attributes  # with a model's extra fields
 
-    def _validate_object(self, plain: Any, cls: Any, hint: Any, node: TypeNode) -> Any:
+    def _validate_object(
+        self,
+        plain: Any,
+        cls: Any,
+        hint: Any,
+        node: TypeNode,
+        restored: Mapping[str, Any] = frozendict(),
+    ) -> Any:
+        """Create an object by running its code; `restored` replaces fields of the plain form."""
         nodes = node.parts if isinstance(node.parts, dict) else {}
         if is_model(cls):
             return self._build_model(plain, cls, nodes, node.unset)
-        if not nodes and allowed_by(hint).checked is not Any:
+        if not (nodes or restored) and allowed_by(hint).checked is not Any:
             return from_plain(plain, hint)
         stored = plain if isinstance(plain, dict) else dict(enumerate(plain))
         values = {
             field.name: self._read(stored[field.key], field.hint, nodes.get(field.name))
             for field in fields_of(hint)
-            if field.key in stored
+            if field.key in stored and field.name not in restored
         }
-        return instantiate(cls, values)
+        return instantiate(cls, {**values, **restored})
 
     def _build_model(
         self, plain: Any, cls: Any, nodes: dict[str, TypeNode], unset: tuple[str, ...]

@@ -1,15 +1,17 @@
 """Writes the type note of a value, and finds the classes that its annotation does not allow."""
 
 from collections.abc import Sequence
-from datetime import date, datetime
+from datetime import date, datetime, time
 from decimal import Decimal
 from enum import Enum
+from functools import partial
 from numbers import Number
 from os import PathLike
 from pathlib import PurePath
 from typing import Any
 from uuid import UUID
 
+import msgspec
 from msgspec.structs import replace
 
 from coord.workers.jobs.fields.type_notes import SentObject, TypeNode
@@ -28,7 +30,15 @@ from coord.workers.values.allowed_classes import (
     items_of,
 )
 from coord.workers.values.class_traits import ClassTraits, has_validators, traits_of
-from coord.workers.values.classes import SCALARS, zone_name_of
+from coord.workers.values.classes import (
+    SCALARS,
+    field_defaults,
+    has_default_value,
+    private_attributes,
+    split,
+    zone_name_of,
+)
+from coord.workers.values.note_reader import restore_sent_object
 from coord.workers.values.object_state import (
     are_implied,
     have_only_implied_fields,
@@ -40,12 +50,18 @@ from coord.workers.values.object_state import (
     store_attribute,
     walk_mutable_parts,
 )
-from coord.workers.values.plain import is_dumped_by_pydantic
-from coord.workers.values.pydantic_types import has_default_value, is_of_pydantic, missing_sentinel
+from coord.workers.values.plain import is_dumped_by_pydantic, to_plain
+from coord.workers.values.pydantic_types import is_of_pydantic, missing_sentinel
+lazy from coord.workers.values.excluded_fields import exclusions_of, list_omitted_fields
+lazy from coord.workers.values.unstored_attributes import find_changed_attribute
 
 UNKNOWN: Any = sentinel("UNKNOWN")
 """Stands for an annotation that only the receiver knows, such as that of a signal."""
 _SIMPLE_CLASSES = SCALARS | {date, datetime, Decimal, UUID}  # their annotation restores them
+_REMEDIES = (
+    "To send its value, declare it as an ordinary field. To let each process create its own value,"
+    " use functools.cached_property, or an attribute that starts empty and has 'cache' in its name"
+)
 
 
 class NoteWriter:
@@ -58,13 +74,14 @@ class NoteWriter:
         lost: the first class that arrives as another class; None if there is none.
         undeclared: a class that arrives as an unequal value, in a container whose annotation
             names no types, as `dict`; None if there is none.
-        refusal: why the value must not be sent; "" if it may.
     """
 
     def __init__(self) -> None:
         self.lost: type | None = None
         self.undeclared: type | None = None
-        self.refusal = ""
+        self._refusal = ""
+        self._incomplete_objects = 0  # how many have private attributes or excluded fields
+        self._unchecked: list[tuple[object, Any, TypeNode]] = []  # the outermost objects with these
         self._sent_objects = 0
         self._unvalidated_states = 0
         self._links = 0
@@ -77,6 +94,28 @@ class NoteWriter:
         """Return the node for a value that has a plain form; None if it needs none."""
         self._root, self._part_ids = value, None
         return self._describe(value, hint)
+
+    def find_refusal(self) -> str:
+        """Return why the described value must not be sent; "" if it may.
+
+        This runs the code of the classes that have private attributes or excluded fields.
+        """
+        for value, hint, node in () if self._refusal else self._unchecked:
+            restore = partial(restore_sent_object, to_plain(value), hint, node)
+            try:
+                attribute = find_changed_attribute(value, restore)
+            except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
+                return (
+                    f"the private attributes and excluded fields within {type(value).__name__} are"
+                    f" not stored, and creating them again raises {type(error).__name__}."
+                    f" {_REMEDIES}"
+                )
+            if attribute:
+                return (
+                    f"{attribute} is private or excluded, so it is not stored, and its class would"
+                    f" give it another value on arrival. {_REMEDIES}"
+                )
+        return self._refusal
 
     def _describe(self, value: Any, hint: Any) -> TypeNode | None:
         cls: type = type(value)
@@ -111,7 +150,7 @@ class NoteWriter:
             return None  # `str | Path` is documented to arrive as text
         else:
             cls = cls if isinstance(value, Enum) and issubclass(member.cls, Enum) else member.cls
-            node = TypeNode(class_name(cls), zone=zone_name_of(value))
+            node = self._describe_single_value(value, cls)
         # Omit the node if the receiver would choose the same class from the annotation.
         is_subclass = cls is not member.cls and not container
         is_implied = not (allowed.is_union or is_subclass or allowed.checked is Any)
@@ -128,9 +167,13 @@ class NoteWriter:
         if container := container_of(cls):
             node = self._describe_container(value, container, None)
             return node if node.parts or node.name not in ("list", "dict") else None
-        return (
-            None if _is_like_scalar(value) else TypeNode(class_name(cls), zone=zone_name_of(value))
-        )
+        return None if _is_like_scalar(value) else self._describe_single_value(value, cls)
+
+    def _describe_single_value(self, value: object, cls: type) -> TypeNode:
+        zone = zone_name_of(value)
+        if isinstance(value, time) and value.tzinfo and value.utcoffset() is None and not zone:
+            self._refusal = f"the time {value} would lose its time zone; use a ZoneInfo"
+        return TypeNode(class_name(cls), zone=zone)
 
     def _describe_container(self, value: Any, container: type, member: Member | None) -> TypeNode:
         name = FROZENDICT if isinstance(value, frozendict) else container.__name__
@@ -170,9 +213,12 @@ class NoteWriter:
         traits = traits_of(cls)
         self._enclosing_ids.append(id(value))
         self._enclosing_code += traits.runs_code
+        incomplete_before = self._incomplete_objects
         node = self._describe_attributes(value, cls, hint, traits)
         self._enclosing_code -= traits.runs_code
         self._enclosing_ids.pop()
+        if self._incomplete_objects > incomplete_before and not self._enclosing_ids:
+            self._unchecked.append((value, cls if hint is UNKNOWN else hint, node))
         return node
 
     def _describe_attributes(
@@ -183,13 +229,20 @@ class NoteWriter:
         parts = {}
         state: dict[str, tuple[Any, Any]] = {}
         implied = SCALARS if hint is UNKNOWN else _SIMPLE_CLASSES
-        for field in fields_of(cls if hint is UNKNOWN else hint):
+        fields = fields_of(cls if hint is UNKNOWN else hint)
+        unset = list_unset_fields([value])[0] if is_model(cls) else ()
+        omitted = self._check_excluded_fields(value) if traits.has_exclusions else ()
+        if omitted:
+            unset += tuple(each.name for each in fields if each.name in {*omitted} - {*unset})
+            fields = tuple(field for field in fields if field.name not in omitted)
+        for field in fields:
             part = getattr(value, field.name, None)
             is_invalid = part is traits.invalid_defaults.get(field.name, ...)
             is_exact = type(part) is field.hint and field.hint in implied and not zone_name_of(part)
             if not is_invalid and (part is None or is_exact):
                 continue
-            if part is not None and part is missing_sentinel():
+            if part is msgspec.UNSET or (part is not None and part is missing_sentinel()):
+                state |= _store_unset(cls, field.name, part)
                 continue
             lost_before = self.lost
             states_before = self._unvalidated_states
@@ -210,17 +263,15 @@ class NoteWriter:
             if needs_state and (stored := self._store(part, field.hint)):
                 state[field.name] = stored
                 self.lost = lost_before
-        node = TypeNode(
-            class_name(cls), parts or None, list_unset_fields([value])[0] if is_model(cls) else ()
-        )
-        if traits.excluded:
-            self._check_excluded_fields(value)
+        node = TypeNode(class_name(cls), parts or None, unset)
+        has_private = traits.has_private if is_model(cls) else bool(private_attributes(value))
+        self._incomplete_objects += has_private
         if traits.is_table:
             return node
         needs_constructor = not self._store_other_attributes(value, traits, state)
         # A stored link arrives as a copy, and a private attribute does not arrive at all. The code
         # that has set it may be that of its own object, or of any object around it.
-        self._links += traits.has_private
+        self._links += has_private
         needs_constructor |= traits.runs_code and self._links > links_before
         if traits.is_passive and not state and self._sent_objects == sent_before:
             return node
@@ -231,7 +282,8 @@ class NoteWriter:
             for name in traits.hidden
             if is_model(cls) and name not in value.__pydantic_fields_set__
         )
-        sent = SentObject(traits.digest, state, needs_constructor, unset_hidden)
+        digest = traits.partial_digest if omitted else traits.digest
+        sent = SentObject(digest, state, needs_constructor, unset_hidden)
         return TypeNode(node.name, node.parts, node.unset, sent)
 
     def _store_other_attributes(
@@ -252,26 +304,32 @@ class NoteWriter:
         return is_complete
 
     def _store(self, attribute: object, hint: Any) -> tuple[object, object] | None:
-        """Like `store_attribute`, and check the models within the attribute."""
+        """Like `store_attribute`, and check the objects within the attribute."""
         for part in walk_mutable_parts(attribute, with_attributes=True):
-            if is_model(type(part)):
+            cls: type = type(part)
+            if is_data_class(cls):
                 self._check_excluded_fields(part)
+                self._incomplete_objects += bool(private_attributes(part))
         return store_attribute(attribute, hint)
 
-    def _check_excluded_fields(self, value: Any) -> None:
-        """Set `refusal` if a model would arrive with another value in an excluded field."""
+    def _check_excluded_fields(self, value: Any) -> list[str]:
+        """Return the omitted fields of an object; refuse it unless they have their defaults."""
         cls: type = type(value)
-        for name in traits_of(cls).excluded:
+        omitted = list_omitted_fields(value)
+        self._incomplete_objects += bool(omitted)
+        for name in omitted:
             if has_default_value(value, name):
                 continue
             if self._enclosing_code and self._is_link(getattr(value, name, None)):
                 self._links += 1  # as to a parent, whose validator sets it again
             else:
-                self.refusal = (
-                    f"{cls.__name__}.{name} has exclude=True, so it is not stored, but it differs"
-                    " from its default. Remove exclude=True, reset the field, or pass its value"
-                    " separately"
+                option = "exclude=True" if exclusions_of(cls)[name].exclude else "exclude_if"
+                self._refusal = (
+                    f"{cls.__name__}.{name} has {option}, so it is not stored, but it"
+                    f" differs from its default. Remove {option}, reset the field, or pass its"
+                    " value separately"
                 )
+        return omitted
 
     def _is_link(self, attribute: object) -> bool:
         """Tell whether an attribute refers to a part of the value, as an index or a parent does."""
@@ -291,6 +349,12 @@ class NoteWriter:
         if isinstance(value, PurePath) and any(each.cls is PathLike for each in allowed.members):
             return
         self.lost = self.lost or _find_custom_class(value)
+
+
+def _store_unset(cls: type, name: str, marker: object) -> dict[str, tuple[Any, Any]]:
+    """Return the state for a field that the plain form omits, unless its default restores it."""
+    is_lost = marker is msgspec.UNSET and (field_defaults(cls) or {})[name] is not marker
+    return {name: split(marker)} if is_lost else {}
 
 
 def _fits_only_a_later_member(container: object, first: Member, allowed: Allowed) -> bool:

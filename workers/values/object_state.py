@@ -1,12 +1,12 @@
 """Finds the attributes of an object that its plain form and its annotations do not restore.
 
 A type note carries these attributes in the form in which a journal stores the result of a step.
-It never carries the private attributes or the excluded fields of a model.
+It never carries private attributes or excluded fields.
 """
 
 from collections import deque
 from collections.abc import Container, Iterator, Sequence
-from datetime import datetime
+from datetime import datetime, time
 from itertools import chain, repeat
 from operator import attrgetter, is_
 from typing import Any
@@ -24,8 +24,16 @@ from coord.workers.values.allowed_classes import (
     is_model,
 )
 from coord.workers.values.class_traits import ClassTraits, has_validators, traits_of
-from coord.workers.values.classes import SCALARS, classes_in, is_kept_exactly, join, split
+from coord.workers.values.classes import (
+    SCALARS,
+    classes_in,
+    is_kept_exactly,
+    join,
+    split,
+    undeclared_attributes,
+)
 from coord.workers.values.plain import MAPPINGS, is_converted_type
+lazy from coord.workers.values.excluded_fields import list_omitted_fields
 
 _NONE = {type(None)}
 _FLAT_CONTAINERS = (list, set, frozenset, tuple, dict)
@@ -67,8 +75,10 @@ def are_implied(values: Sequence[Any], hint: Any) -> bool:
     if is_data_class(member.cls):
         is_passive = traits_of(member.cls).is_passive
         return is_passive and have_only_implied_fields(values, member) and not _have_unset(values)
-    if member.cls is datetime:
+    if member.cls in (datetime, time):
         zone_classes = set(map(type, map(attrgetter("tzinfo"), values)))
+        if member.cls is time:
+            return zone_classes <= _NONE
         return not any(issubclass(zone_class, ZoneInfo) for zone_class in zone_classes)
     if member.container is None:
         return not is_converted_type(member.cls)
@@ -84,15 +94,15 @@ def have_only_implied_fields(objects: Sequence[Any], member: Member) -> bool:
     """Tell whether objects of exactly a member's class have no state, and no parts with nodes."""
     traits = traits_of(member.cls)
     fields = fields_of(member.hint)
-    if traits.hidden or traits.has_private or traits.invalid_defaults:
+    if traits.hidden or traits.has_exclusions or traits.has_private or traits.invalid_defaults:
         return False
     if {*map(type, objects)} != {member.cls}:
         return False
     if is_model(member.cls):
         if any(map(attrgetter("__pydantic_extra__"), objects)):
             return False
-    elif traits.runs_code and hasattr(objects[0], "__dict__"):
-        attributes = {*chain.from_iterable(map(vars, objects))}
+    elif hasattr(objects[0], "__dict__"):
+        attributes = set[str]().union(*map(vars, objects))
         if attributes - {field.name for field in fields}:
             return False
     try:
@@ -170,7 +180,8 @@ def is_restored(value: Any, hint: Any, traits: ClassTraits) -> bool:
 
 def other_attributes(value: Any, traits: ClassTraits) -> dict[str, object]:
     """Return what is stored of an object besides the fields of its plain form."""
-    hidden = (name for name in traits.hidden if name not in traits.excluded)
+    omitted = list_omitted_fields(value) if traits.has_exclusions else ()
+    hidden = (name for name in traits.hidden if name not in omitted)
     attributes = {name: getattr(value, name) for name in hidden if hasattr(value, name)}
     cls = type(value)
     if is_model(cls):
@@ -179,9 +190,8 @@ def other_attributes(value: Any, traits: ClassTraits) -> dict[str, object]:
                 attributes[name] = extra
         return attributes
     if traits.runs_code:  # what its constructor has computed
-        names = {field.name for field in fields_of(cls)}
-        for name, attribute in getattr(value, "__dict__", {}).items():
-            if not (name in names or hasattr(cls, name) or name.startswith("__")):
+        for name, attribute in undeclared_attributes(value).items():
+            if not name.startswith("_"):
                 attributes[name] = attribute
     return attributes
 

@@ -9,8 +9,10 @@ A `Fraction` is stored as a `float`, and restored as the simplest fraction with 
 """
 
 import functools
+import gc
 import operator
 import os
+import sys
 import typing
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable
@@ -27,6 +29,7 @@ import msgspec
 
 from coord.errors import Misuse
 from coord.workers.jobs.fields.depth import (
+    DEPTH_MAX,
     TOO_DEEP,
     check_depth,
 )
@@ -35,7 +38,13 @@ from coord.workers.values.pydantic_types import (
     dump_custom_type,
     is_of_pydantic,
     plain_form,
+    remove_omitted_fields,
     validator_of,
+)
+lazy from coord.workers.values.excluded_fields import (
+    exclusions_of,
+    list_open_fields,
+    remove_excluded_fields,
 )
 
 MAPPINGS = (dict, frozendict)
@@ -46,13 +55,16 @@ _TIME_TYPES = (datetime, date, time, timedelta)
 
 
 def to_plain(value: object) -> object:
-    """Return a value in plain form.
+    """Return a value in plain form, without the fields that its classes exclude.
 
     Raises:
         TypeError, ValueError, OverflowError, RecursionError: the value has no plain form.
             The value's own code, such as a property, may raise any other exception.
     """
-    return msgspec.to_builtins(value, builtin_types=_BYTES, enc_hook=_encode_custom_type)
+    plain = msgspec.to_builtins(value, builtin_types=_BYTES, enc_hook=_encode_custom_type)
+    if "pydantic" in sys.modules:
+        remove_excluded_fields(value, plain)
+    return plain
 
 
 def to_checked_plain(value: object) -> object:
@@ -61,6 +73,10 @@ def to_checked_plain(value: object) -> object:
         plain = to_plain(value)
     except RecursionError:
         raise ValueError(TOO_DEEP) from None
+    level = [plain]
+    for _ in range(DEPTH_MAX):  # a shortcut, which is safe because a new plain form has no aliases
+        if not (level := gc.get_referents(*level)):
+            return plain
     check_depth(plain)
     return plain
 
@@ -108,6 +124,12 @@ def _to_plain_in_model(value: object) -> object:
     return msgspec.to_builtins(value, builtin_types=_BYTES, enc_hook=_encode_in_model)
 
 
+def _to_plain_in_open_model(value: object) -> object:
+    plain = _to_plain_in_model(value)
+    remove_excluded_fields(value, plain)
+    return plain
+
+
 def _encode_custom_type(instance: object) -> object:
     """Convert an object that msgspec does not support to plain form, or raise TypeError."""
     cls: type = type(instance)
@@ -145,9 +167,29 @@ def _from_builtin_time(value: Any, cls: Any) -> object:
     return cls(*day, value.hour, value.minute, value.second, value.microsecond, tzinfo=value.tzinfo)
 
 
+@functools.lru_cache(1024)
+def _choose_model_encoder(cls: type) -> Callable[[object], object]:
+    """Return the function that converts an object of Pydantic; most have nothing to exclude."""
+    is_model = hasattr(cls, "model_construct")
+    is_open = not is_model or list_open_fields(cls)
+    encode = functools.partial(
+        plain_form,
+        to_plain=_to_plain_in_open_model if is_open else _to_plain_in_model,
+        dump_custom=dump_custom_type,
+    )
+
+    def encode_with_conditions(model: object) -> object:
+        plain = encode(model)
+        remove_omitted_fields(model, plain)
+        return plain
+
+    return encode_with_conditions if is_model and exclusions_of(cls) else encode
+
+
 def _encode_in_model(instance: Any) -> object:
     if is_of_pydantic(type(instance)) and not isinstance(instance, str | PurePath):
-        return plain_form(instance, _to_plain_in_model, dump_custom_type)
+        cls: type = type(instance)
+        return _choose_model_encoder(cls)(instance)
     if getattr(instance, "ndim", 0) and hasattr(instance, "tolist"):
         index_type = getattr(getattr(instance, "index", None), "dtype", None)
         if index_type is not None and index_type.kind not in "iu":  # labels, as in pandas

@@ -13,6 +13,8 @@ from typing import Any
 
 import msgspec
 
+lazy from coord.workers.values.excluded_fields import list_omitted_fields
+
 _DECODING = frozenset({"Json", "EncodedBytes", "EncodedStr"})  # fields that Pydantic decodes
 _COERCING_FEATURES = re.compile(
     r"function-(before|wrap|plain)|validat\w+_(alias|by_name)|populate_by_name|strip_whitespace"
@@ -211,24 +213,19 @@ def list_excluded_fields(cls: type) -> tuple[str, ...]:
     return tuple(name for name, field in fields.items() if field.exclude)
 
 
-def has_default_value(model: Any, name: str) -> bool:
-    """Tell whether a field of a model would get an equivalent value if it was not given."""
-    field = type(model).model_fields[name]
-    value = getattr(model, name, None)
-    is_given = name in model.__pydantic_fields_set__
-    # A factory may make another value each time, such as a client. But a container can be filled.
-    if field.default_factory and not (is_given or isinstance(value, list | dict | set)):
-        return True
-    try:
-        default = field.get_default(call_default_factory=True, validated_data=vars(model))
-        return not field.is_required() and bool(value is default or value == default)
-    except Exception:  # noqa: BLE001 - factories and comparisons are user code
-        return False
+def remove_omitted_fields(model: Any, plain: Any) -> None:
+    """Delete from a model's `plain_form` the fields that `exclude_if` omits."""
+    omitted = list_omitted_fields(model)
+    cls: type = type(model)
+    for name, key, _ in list_sent_fields(cls, model.__pydantic_validator__):
+        if name in omitted:
+            plain.pop(key, None)
 
 
 def run_after_validators(model: Any) -> None:
-    """Call the validators that get a finished model, without a context."""
-    for validator in type(model).__pydantic_decorators__.model_validators.values():
+    """Call the validators that get a finished model or dataclass, if any, without a context."""
+    decorators = getattr(type(model), "__pydantic_decorators__", None)
+    for validator in decorators.model_validators.values() if decorators else ():
         if validator.info.mode == "after":
             takes_info = len(inspect.signature(validator.func).parameters) > 1
             info = types.SimpleNamespace(context=None, config=None, mode="python")

@@ -1,11 +1,15 @@
-"""Lets an object's own code create the attributes that are not stored, such as private ones.
+"""Rebuilds a stored object, so that it also has the attributes that were not stored.
 
-Only the fields of an argument or result are stored. Its class may also derive other attributes,
-such as an index or a lock, in `__post_init__` or in a Pydantic validator. The receiver runs that
-code again to create them.
+Private attributes, locks and indexes are not stored. The code of the class has to create them
+again, in `__init__`, `__post_init__` or a validator. But that code has already run in the sender,
+and a second run may change the fields:
 
-The code has already run in the sender, so running it again must not change a field: a hook that
-adds tax to a price would add it twice. The fields therefore get their stored values afterwards.
+    def __post_init__(self):
+        self.cents += SHIPPING_CENTS   # must not be added twice
+        self._lock = Lock()            # must be created again
+
+Rebuilding therefore has two steps. First the code runs. Then every stored attribute gets its stored
+value back. `unstored_attributes` lets the sender check that this gives the object that it has sent.
 """
 
 from collections.abc import Callable, Mapping
@@ -22,50 +26,45 @@ Attributes = dict[str, Any]
 
 
 def rebuild(
-    cls: Any, read: Callable[[], Attributes], restore: Callable[[Attributes], Any]
+    cls: Any,
+    read_stored: Callable[[], Attributes],
+    create_without_code: Callable[[Attributes], Any],
 ) -> tuple[Any, Attributes]:
-    """Return an object on which the code of its class has run, and the attributes to set on it.
-
-    A Pydantic model is validated. If validation fails or changes a field, its private attributes
-    might not fit the stored fields. The model is then restored like any other class: its fields are
-    set directly, and only its hooks run.
+    """Run the code of a class; return the new object, and the attributes to set on it afterwards.
 
     Args:
         cls: a data class.
-        read: returns new copies of the stored attributes.
-        restore: creates an object from attributes, without validation.
+        read_stored: returns new copies of the stored attributes.
+        create_without_code: creates an object with these attributes, without validating them.
     """
-    attributes = read()
-    original = _comparable(attributes)
+    stored = read_stored()
+    stored_form = _plain_form_or_none(stored)
 
-    def unmodified(used: Attributes) -> Attributes:
-        """Read the attributes again if the code of the class has changed a value in place."""
-        return used if _comparable(used) == original else read()
+    def read_again_if_edited(used: Attributes) -> Attributes:
+        """The code may edit a value in place. Unedited ones are reused, as it may link to them."""
+        is_unedited = stored_form is not None and _plain_form_or_none(used) == stored_form
+        return used if is_unedited else read_stored()
 
-    is_model = hasattr(cls, "model_construct")
-    instance = _validate(cls, attributes) if is_model else None
-    is_usable = instance is not None and (
-        cls.__pydantic_custom_init__ or _has_stored_fields(instance, attributes)
-    )
-    if not is_usable:
-        attributes = unmodified(attributes)
-        instance = restore(dict(attributes))
-        run_hooks = run_after_validators if is_model else run_post_init
+    instance = _construct_model(cls, stored) if hasattr(cls, "model_construct") else None
+    if instance is None:
+        stored = read_again_if_edited(stored)
+        instance = create_without_code(dict(stored))
         with suppress(TypeError, ValueError, AssertionError):  # the object was valid when sent
-            run_hooks(instance)
-    return instance, select_changes(instance, unmodified(attributes))
+            run_post_init(instance)
+            run_after_validators(instance)
+    return instance, select_attributes_to_reset(instance, read_again_if_edited(stored))
 
 
-def select_changes(instance: object, attributes: Mapping[str, Any]) -> Attributes:
+def select_attributes_to_reset(instance: object, stored: Mapping[str, Any]) -> Attributes:
     """Return the stored attributes that have to replace those of a newly constructed object.
 
     The object keeps a collection or nested object that equals the stored one, because its code may
     have linked to it, as from an index. Single values, such as numbers, are always replaced.
     """
     return {
-        name: stored
-        for name, stored in attributes.items()
-        if not (_has_parts(stored) and _is_same(getattr(instance, name, None), stored))
+        name: value
+        for name, value in stored.items()
+        if not (_is_composite(value) and _is_stored_alike(getattr(instance, name, None), value))
     }
 
 
@@ -76,41 +75,45 @@ def run_post_init(instance: object) -> None:
             getattr(instance, hook)()
 
 
-def _validate(cls: Any, attributes: Attributes) -> Any:
-    """Return the model that Pydantic makes of the attributes; None if it fails."""
-    keys = {name: key for name, key, _ in list_sent_fields(cls, cls.__pydantic_validator__)}
-    given = {keys.get(name, name): attributes[name] for name in attributes}
-    with suppress(msgspec.ValidationError):
-        model = from_plain(attributes["root"] if cls.__pydantic_root_model__ else given, cls)
-        return model if type(model) is cls else None
-    return None
+def _construct_model(cls: Any, stored: Attributes) -> Any:
+    """Create a model by validation, which runs all its code; None if that model is not usable.
 
-
-def _has_stored_fields(model: Any, attributes: Attributes) -> bool:
-    fields = attributes.keys() & type(model).model_fields.keys()
-    return all(_is_same(getattr(model, name), attributes[name]) for name in fields)
-
-
-def _has_parts(value: object) -> bool:
-    """Tell whether a value is a collection or an object with fields."""
-    try:
-        return isinstance(to_plain(value), dict | list | tuple)
-    except Exception:  # noqa: BLE001 - the value's own code may raise anything
-        return False
-
-
-def _is_same(first: object, second: object) -> bool:
-    return first is second or (
-        type(first) is type(second) and _comparable(first) == _comparable(second)
-    )
-
-
-def _comparable(value: object) -> object:
-    """Return a copy of a value's stored parts, or if that fails, an object that equals nothing.
-
-    The value's own `==` would not do, because it may also compare attributes that are not stored.
+    If a validator has changed a field, the private attributes were derived from the wrong value.
+    Such a model is used only if it has its own `__init__`, because nothing else can run that.
     """
+    keys = {name: key for name, key, _ in list_sent_fields(cls, cls.__pydantic_validator__)}
+    given = {keys.get(name, name): value for name, value in stored.items()}
+    try:
+        model = from_plain(stored["root"] if cls.__pydantic_root_model__ else given, cls)
+    except msgspec.ValidationError:
+        return None
+    if type(model) is not cls:
+        return None
+    is_usable = cls.__pydantic_custom_init__ or all(
+        _is_stored_alike(getattr(model, name), stored[name])
+        for name in stored.keys() & cls.model_fields.keys()
+    )
+    return model if is_usable else None
+
+
+def _is_composite(value: object) -> bool:
+    """Tell whether a value is a collection or an object with fields."""
+    return isinstance(_plain_form_or_none(value), dict | list | tuple)
+
+
+def _is_stored_alike(first: object, second: object) -> bool:
+    """Tell whether two values have the same class and the same plain form.
+
+    Their own `==` would not do, because it may also compare attributes that are not stored.
+    """
+    if first is second:
+        return True
+    plain = _plain_form_or_none(first) if type(first) is type(second) else None
+    return plain is not None and plain == _plain_form_or_none(second)
+
+
+def _plain_form_or_none(value: object) -> object:
     try:
         return to_plain(value)
     except Exception:  # noqa: BLE001 - the value's own code may raise anything
-        return object()
+        return None

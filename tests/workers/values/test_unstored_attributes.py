@@ -109,7 +109,6 @@ def store_reveals(kit):
 @pytest.mark.parametrize("is_nested", [False, True])
 def test_private_attributes_fit_the_fields_that_were_sent(tmp_path, caplog, is_nested):
     invoice = Invoice(cents=5)
-    invoice._key = "of the sender"
     value = Envelope(anything={"it": invoice}) if is_nested else invoice
     received = send_in_all_ways(type(value), value, tmp_path)
     for way in WAYS:
@@ -234,7 +233,7 @@ def test_a_replay_does_not_refuse_a_call_that_an_earlier_release_has_recorded(mo
 
     with Kit(app, check_flows=False) as kit:
         with monkeypatch.context() as patch:
-            patch.setattr(NoteWriter, "_check_excluded_fields", lambda *_: None)
+            patch.setattr(NoteWriter, "_check_excluded_fields", lambda *_: [])
             handle = order.enqueue()
             kit.run()
         kit.advance(hours=1)

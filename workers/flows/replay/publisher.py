@@ -5,6 +5,7 @@ from collections import deque
 import msgspec
 
 from coord.workers.codecs.sealing import seal, unseal
+from coord.workers.codecs.type_notes import pad_note
 from coord.workers.flows.errors import Unkeepable
 from coord.workers.flows.messages import APPEND_BYTES_MAX, APPEND_CHANGES_MAX, Append, Change, Edit
 from coord.workers.flows.plain_values import BadValue, encode_value
@@ -13,9 +14,12 @@ from coord.workers.flows.replay.calls import TaskCalls
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import calling_line
 from coord.workers.functions.context import NoRetry
-from coord.workers.functions.publications import StreamItem, item_name
+from coord.workers.functions.publications import StoredItem, item_name
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.lifecycle.durable import STATES, STREAM_ENDS
+from coord.workers.jobs.fields.type_notes import encode_note, has_sent_objects
+from coord.workers.jobs.lifecycle.durable import STATE_NOTES, STATES, STREAM_ENDS
+from coord.workers.values.note_writer import UNKNOWN, NoteWriter
+from coord.workers.values.object_state import is_plain_value
 
 VALUE_BYTES_MAX = 256 * 1024  # of a state, which is also in its record, and of an item
 STREAMS_BYTES_MAX = 64 * 1024 * 1024  # per job; every member stores them
@@ -43,7 +47,8 @@ class Publisher:
         """Publish a value, unless an earlier run has: readers must not see a replay."""
         run = self._run
         codecs = self._run.declared.codecs
-        packed = _encode_published_value(f"state {check_name('state', name)}", value)
+        subject = f"state {check_name('state', name)}"
+        packed = _encode_published_value(subject, value)
         record_name = task_calls.name(f"@state.{name}")
         run.trail.reach(record_name)
         previous = run.journal.records.get(record_name)
@@ -53,27 +58,32 @@ class Publisher:
         )
         if is_replay or run.is_frozen:
             return
+        note = self._encode_note(subject, value, packed)
         self._changed.add(name)
         stored = seal(codecs, packed)
         order = previous.order if previous else 0
         record = Record(
-            Kind.STATE, Status.DONE, order, run.now_unix_ms(), line=calling_line(), value=stored
-        )
+            Kind.STATE, Status.DONE, order, run.now_unix_ms(), line=calling_line(),
+            value=stored, types=note,
+        )  # fmt: skip
         record = record if previous else run.journal.numbered(record)
-        run.journal.amend(record_name, record, Change(Edit.PUT, STATES + name, stored))
+        put_note = [Change(Edit.PUT, STATE_NOTES + name, note)] if note else []
+        run.journal.amend(record_name, record, Change(Edit.PUT, STATES + name, stored), *put_note)
         run.journal.make_urgent()
 
     def emit(self, stream: str, value: object, step: str, index: int) -> None:
         """Add an item to a stream; see StreamItem. Calls from several threads need a lock."""
-        packed = _encode_published_value(f"an item of stream {check_name('stream', stream)}", value)
+        subject = f"an item of stream {check_name('stream', stream)}"
+        packed = _encode_published_value(subject, value)
+        note = self._encode_note(subject, value, packed)
         stored = seal(self._run.declared.codecs, packed)
-        item_bytes = ITEM_BYTES + len(stored)
+        item_bytes = ITEM_BYTES + len(stored) + len(note)
         if self._streams_bytes + item_bytes > STREAMS_BYTES_MAX:
             raise NoRetry(f"the streams of this job are full: {STREAMS_BYTES_MAX >> 20} MiB")
         self._streams_bytes += item_bytes
         offset, size_bytes = self._ends.get(stream, (0, 0))
         end = self._ends[stream] = offset + 1, size_bytes + item_bytes
-        item = msgspec.msgpack.encode(StreamItem(stored, offset, step, index))
+        item = msgspec.msgpack.encode(StoredItem(stored, offset, step, index, note))
         put_item = Change(Edit.PUT_ITEM, item_name(stream, offset), item)
         self._unsent.append(
             (put_item, Change(Edit.PUT, STREAM_ENDS + stream, msgspec.msgpack.encode(end)))
@@ -90,6 +100,25 @@ class Publisher:
             changes += (item, end)
             size_bytes += len(item.value)
         return Append(tuple(changes))
+
+    def _encode_note(self, subject: str, value: object, packed: bytes) -> bytes:
+        """Return the sealed type note of a value, or b""; raise Unkeepable if it would change."""
+        if is_plain_value(value, with_tuples=True):
+            return b""
+        writer = NoteWriter()
+        note = encode_note(writer.describe(value, UNKNOWN), msgspec.msgpack.decode(packed))
+        if refusal := writer.find_refusal():
+            raise Unkeepable(f"{subject} cannot be stored: {refusal}")
+        if (size_bytes := len(packed) + len(note)) > VALUE_BYTES_MAX:
+            if has_sent_objects(note):  # without the note, readers would validate them again
+                raise Unkeepable(
+                    f"{subject} is {size_bytes} bytes with its classes and attributes; the maximum"
+                    f" is {VALUE_BYTES_MAX}"
+                )
+            return b""
+        codecs = self._run.declared.codecs
+        padded = pad_note(note) if codecs and codecs.encrypts else note
+        return seal(codecs, msgspec.msgpack.encode(padded)) if note else b""
 
 
 def _encode_published_value(subject: str, value: object) -> bytes:

@@ -39,6 +39,7 @@ DEAD = "dead"
 END_RETRIES = "end-retries"  # tells the next run to give each failing step one last attempt
 # Published values and stream sizes, under the same prefix.
 STATES = "state/"
+STATE_NOTES = "state-note/"  # their type notes; apart, so that 0.13.0 can still read the values
 STREAM_ENDS = "stream/"
 UNDO = "undo/"  # under cancel/, where workers of older versions do not take it for a job
 # Part of every message that offers to repeat recorded steps, because users may rely on the steps'
@@ -253,6 +254,10 @@ class FlowKeys:
             Misuse: the name is invalid.
         """
         return self.prefix + (STATES + check_name("state", name)).encode()
+
+    def state_note(self, name: str) -> bytes:
+        """Return the key of the type note of a published value."""
+        return self.prefix + (STATE_NOTES + name).encode()
 
     @property
     def streams(self) -> bytes:
