@@ -742,7 +742,10 @@ async def _describe_end_of_retries(
         "waits for it reacts as it does to any failure."
     )
     if _list_durable(jobs):
-        yield "A durable function gets the error of its step, and may run its undo steps."
+        yield (
+            "A durable function gets the error of its step, and may run its undo steps. A "
+            "suspended one is dead immediately, without another attempt or any undo step."
+        )
 
 
 async def _describe_cancellation(

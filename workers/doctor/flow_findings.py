@@ -22,6 +22,7 @@ from coord.workers.flows.suspensions import SuspendedGroup, suspended_groups
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.lifecycle.durable import DEAD, RECORDS, FlowKeys, job_under, undo_advice
+from coord.workers.jobs.operations.last_attempts import advise_giving_up
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.text import span_text
@@ -44,7 +45,7 @@ async def find_flow_findings(
         verb = "is" if group.count == 2 else "are"
         more = f", and so {verb} {group.count - 1} more" if group.count > 1 else ""
         text = f"{group.name} is suspended{more}"
-        remedy = see(f"job show {group.sample}")
+        remedy = (*see(f"job show {group.sample}"), advise_giving_up(group.sample))
         count = sum(other_group.count for other_group in groups if other_group.queue == group.queue)
         detail = (
             f"{group.cause}; {_describe_next_attempt(group, store.job_space.timer.now_unix_ms())}"

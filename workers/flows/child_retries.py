@@ -13,6 +13,7 @@ from operator import attrgetter
 from attrs import evolve
 from msgspec.structs import replace
 
+from coord.errors import Misuse
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import FlowKeys
@@ -45,12 +46,15 @@ async def _end(job_space: JobSpace, status: JobStatus, end_unix_ms: int) -> None
     job = replace(job, _patience_end_unix_ms=end_unix_ms)
     if job.backoff.patient:  # the time is 0 before the first failure
         job = replace(job, retry_until_unix_ms=min(job.retry_until_unix_ms, end_unix_ms))
-    if await _awaits_jobs(job_space, status, job):
-        txn = await build_resume_txn(job_space, evolve(status, job=job))
-    elif job.backoff.patient:
-        txn = await build_update_txn(job_space, status, job)
-    else:
-        return
+    try:
+        if await _awaits_jobs(job_space, status, job):
+            txn = await build_resume_txn(job_space, evolve(status, job=job))
+        elif job.backoff.patient:
+            txn = await build_update_txn(job_space, status, job)
+        else:
+            return
+    except Misuse:
+        return  # a job of the maximum size has no room for the end, and keeps its retries
     await send(job_space.client, job_space.places, txn.compare, txn.ops)
 
 

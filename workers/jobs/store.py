@@ -394,6 +394,7 @@ class JobStore:
         If that attempt fails too, everything happens as at the end of its retries: the job is dead,
         and its parent, pipeline and order key react to that. In a durable function, this applies to
         the steps that are failing. A running attempt is not interrupted; the last one follows it.
+        A suspended function is dead without another attempt, and its undos do not run.
 
         Args:
             job_id: the job.
@@ -406,8 +407,8 @@ class JobStore:
 
         Raises:
             UnknownJob: the job does not exist, or its result has expired.
-            Refused: the job is not failing, is suspended or waits for a person, or a worker of an
-                earlier release is running. Nothing was done.
+            Refused: the job is neither failing nor suspended, or a worker of an earlier release is
+                running. Nothing was done.
         """
         job_id = await resolved(self.job_space, job_id)
         if same_error:
@@ -485,7 +486,8 @@ class JobStore:
         """Retry a dead job, at its original position in the queue and with its attempts reset.
 
         A durable function continues where it has failed or is suspended. With `undo`, it runs its
-        planned undos instead of new steps. For `by`, see `cancel`.
+        planned undos instead of new steps. If dead children have suspended it, they are retried
+        first. For `by`, see `cancel`.
 
         A job from a schedule needs `force` if the schedule is paused or removed, or if its
         arguments have since been corrected. It also needs `force` if it has expired, or if its

@@ -33,6 +33,7 @@ from coord.workers.jobs.keys import unique_of
 from coord.workers.jobs.lifecycle import attempts, standbys, unanswered
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.error_kinds import is_retrying, last_failure
+from coord.workers.jobs.operations.last_attempts import advise_giving_up
 from coord.workers.jobs.operations.purge import find_readable
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
@@ -81,7 +82,7 @@ class BlockedWork:
     @property
     def remedy(self) -> str:
         """The advice to end the retries."""
-        return f"to give up: coord job end-retries {self.job}"
+        return advise_giving_up(self.job)
 
 
 def keeps_failing(job: Job) -> bool:

@@ -6,6 +6,8 @@ The released method `JobStore.replay` delegates to this module, which is the onl
 the job framework. An import contract keeps this module from depending on `JobStore` in turn.
 """
 
+from contextlib import suppress
+
 from attrs import evolve
 from msgspec.structs import replace
 
@@ -14,8 +16,10 @@ from coord.protocol.requests import (
     Compare,
 )
 from coord.recipes.errors import Contended
+from coord.workers.flows.dead_children import find_dead_children
 from coord.workers.flows.suspensions import check_retry
-from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.errors import NotReplayable, UnknownJob
 from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
@@ -25,7 +29,7 @@ from coord.workers.jobs.operations.wakeup import build_resume_txn, make_user_act
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.queries.newer_jobs import check_is_newest
 from coord.workers.jobs.queries.status import JobStatus
-from coord.workers.jobs.role_fallback import send
+from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.job_repair import retry_job
 from coord.workers.schedules.edits.retries import find_retry_objection
@@ -43,6 +47,7 @@ async def replay(
 
     The job passes the stops of its family up to `resumed_revision`; by default, all present ones.
     """
+    has_retried_children = False
     for _ in range(TRIES_MAX):
         job_status = await find_moved(job_space, job_id)
         job_id = job_status.id
@@ -53,6 +58,8 @@ async def replay(
             await wake(job_space, job_id, by)
             return
         if not (job_status.state is State.DEAD or suspensions) or job_status.job is None:
+            if has_retried_children:
+                return  # their success has already woken it
             hint = "; `coord job wake` runs it now" if job_status.state is State.LATER else ""
             if job_status.state is State.CANCELLED:
                 hint = "; `coord queue uncancel` brings it back"
@@ -68,6 +75,9 @@ async def replay(
         )
         if suspensions:  # like a dead function, it forgets the failure at which it has stopped
             check_retry(job_id, suspensions[0].value)
+            has_retried_children = has_retried_children or await _retry_dead_children(
+                job_space, job_id, by
+            )
             journal_ops.append(ops.put(keys.prefix + DEAD.encode()))
         is_committed = None
         if job_status.job.is_staged and job_status.state is State.DEAD:
@@ -91,6 +101,25 @@ async def replay(
         if is_committed:
             return
     raise Contended
+
+
+async def _retry_dead_children(job_space: JobSpace, parent: JobId, by: str) -> bool:
+    """If dead children have stopped a function, retry them, descendants first, and return True.
+
+    A child that is gone or refused stops the function again, whose message then names it.
+    """
+    children: list[JobId] = []
+    with if_permitted():
+        dead = await find_dead_children(job_space.client, FlowKeys(job_space.places, parent))
+        children += dead.outcome_keys if dead.has_stopped_parent else ()
+
+    async def retry(child: JobId) -> None:
+        with suppress(NotReplayable, UnknownJob):
+            await _retry_dead_children(job_space, child, by)
+            await replay(job_space, child, by)
+
+    await with_each(children, retry)
+    return bool(children)
 
 
 async def _read_retry_guards(job_space: JobSpace, job_status: JobStatus) -> list[Compare]:

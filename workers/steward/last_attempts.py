@@ -60,7 +60,7 @@ async def _answer(tenure: Tenure, request: KeyValue) -> None:
 
 async def _build_txn(tenure: Tenure, request: KeyValue, status: JobStatus) -> PendingTxn:
     job = status.job
-    if job and is_requested_failure(request, job):
+    if job and await is_requested_failure(tenure.job_space, request, status, job):
         with suppress(Misuse):  # a job of the maximum size keeps its retries
             if not await find_obstacle(tenure.job_space, status):
                 return await build_last_attempt_txn(tenure.job_space, status, job)

@@ -214,11 +214,12 @@ async def retry(
 @write_out()
 @with_job_store
 async def end_retries(store: JobStore, form: Format, job_ids: Sequence[JobId]) -> None:
-    """Give up on failing jobs.
+    """Give up on failing or suspended jobs.
 
     Each job makes one last attempt now, or after the attempt that is running. If that fails too,
     the job is dead, and its parent, pipeline and order key react as they do to any failure. A
-    durable function gets the error of its failing step, and may run its undos.
+    durable function gets the error of its failing step, and may run its undos. A suspended
+    function is dead without another attempt, and its undos do not run.
 
     For all jobs with the same error, use `coord errors --end-retries`.
 

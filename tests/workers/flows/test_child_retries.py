@@ -5,7 +5,9 @@ from contextlib import suppress
 
 import pytest
 
+from coord.errors import Misuse
 from coord.workers import App, AsyncFlow, Flow, JobFailed, Kit, State, Unique
+from coord.workers.flows import child_retries
 
 
 class Declined(Exception):
@@ -179,3 +181,18 @@ def test_the_next_run_of_a_schedule_does_not_end_the_retries_of_a_child():
         kit.advance(minutes=50)
         assert kit.counts("default")[State.DEAD] == 0
         assert kit.counts("default")[State.LATER] == 2
+
+
+def test_a_child_that_is_too_large_to_change_keeps_its_retries(monkeypatch):
+    async def refuse(*arguments):
+        raise Misuse("the job is too large")
+
+    monkeypatch.setattr(child_retries, "build_update_txn", refuse)
+    shop = Shop(catches)
+    with Kit(shop.app) as kit:
+        handle = shop.order.enqueue()
+        kit.advance(minutes=91)
+        shop.is_down = False
+        shop.app.jobs.wake(next(job.id for job in kit.jobs() if job.name == "reserve"))
+        kit.advance(seconds=1)
+        assert (handle.status().state, shop.ledger) == (State.DONE, ["reserved"])

@@ -239,3 +239,29 @@ def test_a_function_can_give_up_deliberately_after_it_has_caught_an_outage():
         kit.advance(minutes=2)
         assert handle.status().state is State.DEAD
     assert ledger == ["refunded"]
+
+
+@pytest.mark.parametrize(("error", "ledger"), [(ConnectionError, []), (NoRetry, ["refunded"])])
+def test_a_durable_child_passes_on_whether_the_failure_of_its_step_was_deliberate(error, ledger):
+    app = App()
+    booked = []
+
+    def book(line: str) -> None:
+        booked.append(line)
+
+    def ship() -> None:
+        raise error
+
+    @app.job(max_attempts=2)
+    def deliver(flow: Flow) -> None:
+        flow.step(ship)
+
+    @app.job
+    def fulfil(flow: Flow) -> None:
+        flow.undo(book, "refunded")
+        deliver.enqueue().result()
+
+    with Kit(app, check_flows=False, check_failures=False) as kit:
+        fulfil.enqueue()
+        kit.advance(seconds=10)
+    assert booked == ledger

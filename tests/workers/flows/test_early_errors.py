@@ -288,16 +288,24 @@ def gives_up(flow, shop):
 
 
 @pytest.mark.parametrize(
-    ("body", "ledger"),
+    ("body", "state", "ledger"),
     [
-        (raises_after_a_step, ["fallback"]),
-        (async_raises_after_a_step_in_a_task, ["fallback"]),
-        (gives_up, []),
+        (raises_after_a_step, State.LATER, ["fallback"]),
+        (async_raises_after_a_step_in_a_task, State.LATER, ["fallback"]),
+        (gives_up, State.DEAD, []),
     ],
 )
-def test_the_step_stays_failed_once_the_function_has_acted_on_its_error(body, ledger):
+def test_the_step_stays_failed_once_the_function_has_acted_on_its_error(body, state, ledger):
     with Shop(body) as shop:
-        assert shop.after_outage(minutes=6) == (State.DEAD, ledger)
+        assert shop.after_outage(minutes=6) == (state, ledger)
+
+
+def test_a_person_can_retry_an_outage_that_a_handler_has_passed_on():
+    with Shop(raises_after_a_step) as shop:
+        shop.after_outage(minutes=6)
+        assert "coord job retry" in shop.app.flows.view(shop.handle.id).suspension.note
+        shop.app.jobs.replay(shop.handle.id)
+        assert shop.after(seconds=1) == (State.DONE, ["fallback", "shipped"])
 
 
 def cleans_up_before_the_clause(flow, shop):

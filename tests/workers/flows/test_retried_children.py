@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.workers import Context, JobFailed, Kit, State
+from coord.workers import Context, Flow, JobFailed, Kit, State
 from tests.workers.flows.both import do
 
 
@@ -97,6 +97,65 @@ def test_a_retry_of_the_parent_starts_the_time_limit_of_its_wait_again(shop, kit
     order = Order(shop, kit, result_in_time)
     order.is_down = False
     order.retry_children()
+    shop.app.jobs.replay(order.handle.id)
+    kit.advance(seconds=1)
+    assert shop.effects == ["charged", "mailed"]
+
+
+@pytest.mark.parametrize("wait", [result, first, results, apologise_and_reraise])
+def test_a_retry_of_the_parent_retries_its_dead_children(shop, kit, wait):
+    order = Order(shop, kit, wait, parcels=3)
+    order.is_down = False
+    shop.app.jobs.replay(order.handle.id)
+    kit.advance(seconds=1)
+    assert order.handle.status().state is State.DONE
+    assert [shop.app.jobs.find(child).state for child in order.children] == [State.DONE] * 3
+    assert shop.effects[-1] == "mailed"
+
+
+def test_a_retry_of_the_parent_spares_a_child_whose_failure_it_has_handled(shop, kit):
+    async def tolerate_the_first(shop, flow, handles):
+        try:
+            await do(handles[0].result())
+        except JobFailed:
+            await do(flow.step(shop.note, "sent by post"))
+        await do(handles[1].result())
+
+    order = Order(shop, kit, tolerate_the_first, parcels=2)
+    order.is_down = False
+    shop.app.jobs.replay(order.handle.id)
+    kit.advance(seconds=1)
+    states = [shop.app.jobs.find(child).state for child in sorted(order.children)]
+    assert states == [State.DEAD, State.DONE]
+    assert shop.effects == ["charged", "sent by post", "mailed"]
+
+
+def test_a_retry_of_a_parent_with_a_bug_retries_no_child(shop, kit):
+    async def crash(shop, flow, handles):
+        raise NameError
+
+    order = Order(shop, kit, crash)
+    order.is_down = False
+    shop.app.jobs.replay(order.handle.id)
+    kit.advance(seconds=1)
+    assert [shop.app.jobs.find(child).state for child in order.children] == [State.DEAD]
+
+
+def test_a_retry_of_the_parent_reaches_dead_grandchildren(shop, kit):
+    @shop.app.job(max_attempts=1)
+    def label() -> None:
+        if order is None:
+            raise ConnectionError
+
+    @shop.app.job
+    def pack(flow: Flow) -> None:
+        label.enqueue().result()
+
+    async def through_a_function(shop, flow, handles):
+        await do((await shop.enqueue(pack)).result())
+
+    order = None
+    order = Order(shop, kit, through_a_function, parcels=0)
     shop.app.jobs.replay(order.handle.id)
     kit.advance(seconds=1)
     assert shop.effects == ["charged", "mailed"]

@@ -165,26 +165,6 @@ def test_a_step_fails_and_its_undo_keeps_its_own_retries(options):
     assert calls == ["ship"] * 2 + ["refund"] * 4
 
 
-def test_a_suspended_function_is_refused():
-    app = App()
-
-    def ship() -> None:
-        raise ConnectionRefusedError
-
-    @app.job
-    def order(flow: Flow) -> None:
-        flow.undo(print, "refund")
-        flow.step(ship)
-
-    with Kit(app, check_failures=False) as kit:
-        job = order.enqueue()
-        kit.run()
-        app.jobs.end_retries(job.id)
-        kit.run()  # as after six hours, an outage undoes nothing
-        with pytest.raises(Refused, match="is suspended"):
-            app.jobs.end_retries(job.id)
-
-
 class Impatient:
     """Has a job and a step whose third attempt is running when their retries are ended."""
 

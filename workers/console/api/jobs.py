@@ -323,9 +323,8 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
         can.append("cancel")
     if "wake" in can and await find_wake_obstacle(console.jobs.job_space, status):
         can.remove("wake")
-    if "end-retries" in can and (
-        not last_attempts.is_failing(status)
-        or await last_attempts.find_obstacle(console.jobs.job_space, status)
+    if "end-retries" in can and not await last_attempts.can_end_retries(
+        console.jobs.job_space, status
     ):
         can.remove("end-retries")
     return {

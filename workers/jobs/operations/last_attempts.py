@@ -3,6 +3,9 @@
 That attempt starts immediately, and a worker decides on its outcome as usual. So all effects are
 those of retries that have ended by themselves, and hooks and `except` clauses get a real exception.
 
+A suspended function has already made its last attempt. Its next run ends it as dead, without
+calling it, so no step is repeated and no undo runs.
+
 Only its worker may change a running job. For such a job, a request is stored, which the steward
 carries out when the attempt has failed; see `steward.last_attempts`.
 """
@@ -11,6 +14,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
+import msgspec
 from msgspec.structs import replace
 
 from coord.client import ops
@@ -18,7 +22,8 @@ from coord.errors import Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply
 from coord.recipes.errors import Contended
-from coord.recipes.parts.interfaces import UntilCompacted
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.interfaces import UntilCompacted, only
 from coord.recipes.parts.paging import read_page
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import UnknownJob
@@ -32,13 +37,31 @@ from coord.workers.jobs.lifecycle.durable import END_RETRIES, FlowKeys
 from coord.workers.jobs.lifecycle.error_kinds import is_retrying, kind_of
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.jobs.operations.purge import find_readable
-from coord.workers.jobs.operations.wakeup import build_update_txn, make_user_action
+from coord.workers.jobs.operations.wakeup import (
+    build_resume_txn,
+    build_update_txn,
+    make_user_action,
+)
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.states import ENDED, State
 
 PAGE_JOBS = 256
+
+
+class _Head(msgspec.Struct, array_like=True):
+    """The first fields of a journal record, whose class is in a higher layer."""
+
+    kind: int
+    status: int
+    order: int
+    unix_ms: int  # its start
+
+
+def advise_giving_up(job_id: str) -> str:
+    """Return the advice to end the retries of a job."""
+    return f"to give up: coord job end-retries {job_id}"
 
 
 def is_failing(status: JobStatus) -> bool:
@@ -59,10 +82,8 @@ async def find_obstacle(job_space: JobSpace, status: JobStatus) -> str:
         return f"job {status.id} has ended: it is {status.state.label}"
     if job.is_durable and status.state is State.RUNNING:
         return ""  # a replay clears `failed_step`, so only its end shows whether the step fails
-    if job.is_durable:
-        suspension = await job_space.client.get(FlowKeys(job_space.places, status.id).suspension)
-        if suspension.kvs:
-            return f"job {status.id} is suspended; `coord job show {status.id}` says what to do"
+    if await _read_suspension(job_space, status):
+        return ""
     if unanswered.needs_person(job):
         return f"job {status.id} is {unanswered.CAUSE}"
     if not is_failing(status):
@@ -71,6 +92,18 @@ async def find_obstacle(job_space: JobSpace, status: JobStatus) -> str:
             "failing job, end the retries of that job, which `coord doctor` reports"
         )
     return ""
+
+
+async def can_end_retries(job_space: JobSpace, status: JobStatus) -> bool:
+    """Tell whether a job is known to be failing or suspended, and nothing is in the way."""
+    is_stuck = is_failing(status) or await _read_suspension(job_space, status) is not None
+    return is_stuck and not await find_obstacle(job_space, status)
+
+
+async def _read_suspension(job_space: JobSpace, status: JobStatus) -> KeyValue | None:
+    if status.job is None or not status.job.is_durable:
+        return None
+    return only(await job_space.client.get(FlowKeys(job_space.places, status.id).suspension))
 
 
 async def end_retries(job_space: JobSpace, job_id: JobId, by: str) -> None:
@@ -121,19 +154,27 @@ def _build_request_txn(job_space: JobSpace, status: JobStatus, job: Job) -> Pend
     return PendingTxn((ops.created(status.kv.key, "==", status.kv.create_revision),), (request,))
 
 
-def is_requested_failure(request: KeyValue, job: Job) -> bool:
-    """Tell whether a request still applies. It never applies to a later step, or to an undo."""
-    if job.failed_step is None:
-        return True
-    return request.value.isdigit() and job.failed_step.started_unix_ms <= int(request.value)
+async def is_requested_failure(
+    job_space: JobSpace, request: KeyValue, status: JobStatus, job: Job
+) -> bool:
+    """Tell whether a request still applies: never to a later step, undo or suspension."""
+    requested_unix_ms = int(request.value) if request.value.isdigit() else -1
+    if suspension := await _read_suspension(job_space, status):
+        with suppress(*UNREADABLE):
+            return msgspec.msgpack.decode(suspension.value, type=_Head).unix_ms < requested_unix_ms
+        return False
+    return job.failed_step is None or job.failed_step.started_unix_ms <= requested_unix_ms
 
 
 async def build_last_attempt_txn(job_space: JobSpace, status: JobStatus, job: Job) -> PendingTxn:
     """Build the transaction that gives a waiting job, or its failing steps, one last attempt."""
-    if job.failed_step is None or attempts.used(attempts.released(job)):
+    if await _read_suspension(job_space, status):
+        txn = await build_resume_txn(job_space, status)
+    elif job.failed_step is None or attempts.used(attempts.released(job)):
         last = retry_time.end_retries(job, attempts.used(job))
         return await build_update_txn(job_space, status, last)
-    txn = await build_update_txn(job_space, status, job)
+    else:
+        txn = await build_update_txn(job_space, status, job)
     marker = ops.put(FlowKeys(job_space.places, status.id).prefix + END_RETRIES.encode())
     return PendingTxn(txn.compare, (*txn.ops, marker))
 
