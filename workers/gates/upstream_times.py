@@ -11,12 +11,11 @@ With `covers`:
 """
 
 from collections.abc import Mapping
-from datetime import datetime, time, timedelta
 
 from coord.workers.jobs.run_info import Period, RunInfo
 from coord.workers.timetable.coverage import CoverageHistory
 from coord.workers.timetable.ledger import Ledger
-from coord.workers.timetable.zones import find_zone, first_shown
+from coord.workers.timetable.zones import day_bounds
 
 # A schedule's history holds at most this many runs.
 DUE_TIMES_MAX = 10_000
@@ -102,12 +101,10 @@ def awaited_due_times(
 
 def _find_same_day_time(run: RunInfo, upstream: Ledger) -> int | None:
     """Return the upstream time on a run's day, if it is the only one and spans a day."""
-    zone = find_zone(run.zone)
-    day_start, next_day_start = (
-        first_shown(zone, datetime.combine(run.day + timedelta(days), time())) * 1000
-        for days in (0, 1)
-    )
-    starts = upstream.interval_starts(day_start - 1, next_day_start - 1, 3)
+    first, last = day_bounds(run.zone, run.day)
+    starts = upstream.interval_starts(first - 1, last, 3)
+    # Without this, the run of the day before would open the gate for a date that was never loaded.
+    starts = starts or upstream.lost_date_starts(first - 1, last)
     # An edit of the rule can give one day a second, shorter interval.
     full_day_times = [due for due, start in starts.items() if due - start >= DAY_MS_MIN]
     is_edited = len(starts) == 2 and upstream.is_edited_between(*starts)

@@ -12,6 +12,9 @@ A returning run may share the lock with runs that have not started, because thos
 waiting for input. Its key is then marked, and they do not start until it has ended. The runs that
 have passed it become outdated; see `passed_runs`. If several runs are ready, the earliest starts
 first; see `lock_queue`.
+
+A run that may overlap has no lock. It gets the same mark, so that the doctor reports it, and so
+that the runs that wait for it let their own successors pass.
 """
 
 import msgspec
@@ -74,8 +77,11 @@ async def plan_lock_change(
     queue: LockQueue,
 ) -> LockChange:
     """Decide whether the step from `before` to `after` gives up the lock, takes it, or waits."""
-    needs_lock = after.schedule and not after.may_overlap and after.state is RunState.RUNNING
-    is_affected = needs_lock and (before._lacks_turn or _has_blockable_gate(spec))
+    is_live = after.schedule and after.state is RunState.RUNNING
+    is_affected = is_live and (before._lacks_turn or _has_blockable_gate(spec))
+    if is_affected and after.may_overlap:
+        is_stuck = await _waits_only_for_people(job_space, spec, after, observed)
+        return LockChange(lacks_lock=is_stuck)
     if is_affected and _has_started(after) and (before._lacks_turn or not _has_started(before)):
         if await has_passed_predecessor(job_space, spec, before):
             # Once started, it would hold the lock while it waits for a run that needs the lock.
@@ -84,13 +90,7 @@ async def plan_lock_change(
         queue.join(pipeline, before)
         return await _plan_start(job_space, pipeline, before, queue)
     queue.leave(pipeline)
-    if not is_affected or _has_started(after):
-        return LockChange()
-    is_closed = [
-        await _needs_person(job_space, stage, observed.get(stage.name))
-        for stage in find_stages_at_gates(spec, after)
-    ]
-    if is_closed and all(is_closed):
+    if is_affected and await _waits_only_for_people(job_space, spec, after, observed):
         return await _plan_giving_up(job_space, pipeline, after)
     return LockChange()
 
@@ -107,6 +107,19 @@ def _has_blockable_gate(spec: Pipeline) -> bool:
 
 def _has_started(run: Run) -> bool:
     return any(stage.opened_unix_ms or stage.has_started for stage in run.stages.values())
+
+
+async def _waits_only_for_people(
+    job_space: JobSpace, spec: Pipeline, run: Run, observed: dict[str, StageObservation]
+) -> bool:
+    """Tell whether a run has started no stage, and cannot start one without a person."""
+    if _has_started(run):
+        return False
+    is_closed = [
+        await _needs_person(job_space, stage, observed.get(stage.name))
+        for stage in find_stages_at_gates(spec, run)
+    ]
+    return bool(is_closed) and all(is_closed)
 
 
 async def _needs_person(

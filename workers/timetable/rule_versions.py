@@ -35,6 +35,7 @@ class RuleVersion(NamedTuple):
     overlap: str = ""
     covers: str = ""
     is_paused: bool = False
+    covers_interval: bool = False
 
 
 class RuleSpan(NamedTuple):

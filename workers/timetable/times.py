@@ -140,6 +140,12 @@ def unpaused(rule: Rule) -> Rule:
     return replace(rule, calendar=None if calendar == Calendar() else calendar)
 
 
+def without_gaps(rule: Rule) -> Rule:
+    """Return a copy of a rule without its skips, moves and pauses."""
+    calendar = replace(rule.calendar or Calendar(), gaps=())
+    return replace(rule, calendar=None if calendar == Calendar() else calendar)
+
+
 def late_skips(old: Rule, new: Rule, edited_unix_ms: int) -> tuple[Gap, ...]:
     """Return the skips that an edit added for overdue times; they also apply before the edit."""
     if new.calendar is None or replace(old, calendar=new.calendar) != new:

@@ -3,7 +3,7 @@
 Local times are naive datetimes, and moments are Unix seconds.
 """
 
-from datetime import datetime, timedelta
+from datetime import date, datetime, time, timedelta
 from functools import lru_cache
 from zoneinfo import ZoneInfo
 lazy from importlib.resources import files
@@ -91,6 +91,15 @@ def first_shown(zone: ZoneInfo, wall: datetime) -> int:
     # one.
     earlier_unix_s = round(first_fold.replace(fold=1).timestamp())
     return _bisect(zone, earlier_unix_s, unix_s, offset_at(zone, earlier_unix_s))
+
+
+def day_bounds(zone: str, day: date) -> tuple[int, int]:
+    """Return the first and the last millisecond of a date."""
+    start_s, end_s = (
+        first_shown(find_zone(zone), datetime.combine(day + timedelta(days), time()))
+        for days in (0, 1)
+    )
+    return start_s * 1000, end_s * 1000 - 1
 
 
 def _bisect(zone: ZoneInfo, low_s: int, high_s: int, offset_s: int) -> int:

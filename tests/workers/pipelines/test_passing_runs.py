@@ -122,6 +122,17 @@ def test_a_bad_night_holds_up_only_its_own_runs(trouble, how):
         assert reports.list_outdated() == [2, 3]
 
 
+def test_a_schedule_that_may_overlap_does_not_block_the_chain_behind_it():
+    reports = Reports("failure", overlap="allow")
+    with reports.kit as kit:
+        reports.pass_three_nights()
+        assert reports.summaries == [2]
+        assert any("waits for load of 2026-03-01" in f.text for f in doctor(kit, "pipeline"))
+        reports.repair()
+        assert sorted(reports.summaries) == [1, 2, 3]
+        assert not reports.list_outdated()
+
+
 def test_the_doctor_names_the_missing_input_within_minutes():
     reports = Reports("dead notice")
     with reports.kit as kit:
@@ -230,6 +241,23 @@ def test_repaired_runs_start_oldest_first_and_as_soon_as_the_lock_is_free():
         assert ledger.booked_days == [3, 1, 2, 4, 5]
         outdated = ledger.app.schedules.intervals("ledger", outdated=True)
         assert [run.due.day for run in outdated] == [3]
+
+
+@pytest.mark.parametrize("edit_hour", [1, 12], ids=["before the run", "while it waits"])
+def test_a_date_that_an_edit_has_lost_opens_no_gate(edit_hour):
+    ledger = Ledger()
+    with ledger.kit as kit:
+        ledger.app.schedules.edit("load", cron="0 23 * * *")
+        ledger.release()
+        kit.advance(days=2, hours=edit_hour, minutes=30)
+        ledger.app.schedules.edit("load", cron="0 1 * * *")
+        kit.advance(days=1, hours=4)
+        assert ledger.booked_days == [1, 2, 4]
+        (finding,) = doctor(kit, "pipeline")
+        assert "load of 2026-03-03 23:00 UTC, which has no run" in finding.text
+        ledger.app.schedules.run("load", due=date(2026, 3, 3), again=True)
+        kit.run()
+        assert ledger.booked_days == [1, 2, 4, 3]
 
 
 def test_an_order_that_is_declared_after_a_bad_night_causes_no_deadlock():

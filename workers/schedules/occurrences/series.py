@@ -201,5 +201,10 @@ class Series:
 
 def _version_of(schedule: Schedule, at_unix_ms: int) -> RuleVersion:
     return RuleVersion(
-        schedule.rule, at_unix_ms, schedule.overlap.value, schedule.covers, schedule.paused
+        schedule.rule,
+        at_unix_ms,
+        schedule.overlap.value,
+        schedule.covers,
+        schedule.paused,
+        schedule.covers_interval,
     )
