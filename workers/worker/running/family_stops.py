@@ -75,11 +75,10 @@ class FamilyStops(Requests):
                 self._abort(held, _encode_cancel_request(stop))
                 return
             if verdict is Verdict.SPARED:
-                if run_key_of(held.job):  # its spawns stay in the stopped branch
-                    held.pass_stops(
-                        max((kv.mod_revision for kv in self.requests.keys.values()), default=0)
-                    )
-                return
+                if not run_key_of(held.job):
+                    return
+                held.pass_stops(stop.mod_revision)  # its spawns stay in the stopped branch
+                continue
             is_claimed = ops.created(held.kv.key, "==", held.kv.create_revision)
             if not (await self._job_space.client.txn([is_claimed, ops.exists(stop.key)])).succeeded:
                 return
