@@ -1,15 +1,19 @@
 """A pipeline that stops a durable function stops its children too, and a retry continues them."""
 
 import asyncio
+import json
 from contextlib import suppress
+from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 
 from coord.workers import App, Context, Flow, Kit, Limit, Pipeline, PipelineStore, Stage, Unique
 from coord.workers.flows import stopped_children
+from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.pipelines import JobTemplate
 
+GOLDEN = Path(__file__).parents[2] / "golden" / "stopped-children-level-10.json"
 app = App(strict=True)
 app.declare_limit("warehouse", Limit(rate=1, period="25m"))
 log = []
@@ -121,6 +125,28 @@ def test_a_retry_keeps_the_delay_of_a_child(kit):
     assert not log
     kit.advance(minutes=20)
     assert (log, state_of(pipeline)) == ([0], "done")
+
+
+def test_the_stored_form_is_stable(kit):
+    async def leave_request(*_):
+        pass
+
+    places = app.jobs.places
+    pipeline = start("delayed")
+    with patch.object(stopped_children, "_answer", leave_request):
+        kit.advance(hours=2)
+    (request,) = kit.client.get(places.cancels, prefix=True).kvs
+    kit.client.put(request.key, request.value)
+    kit.run()
+    ids_by_name = {job.name: job.id for job in kit.jobs()}
+    children = FlowKeys(places, ids_by_name["export"]).children
+    keys = (kv.key for kv in kit.client.get(children, prefix=True).kvs)
+    stored = {
+        "request": {request.key.decode(): request.value.decode()},
+        "entries of the child": [b"/".join(key.split(b"/")[-2:]).decode() for key in keys],
+    }
+    golden = GOLDEN.read_text().replace("PIPELINE", pipeline).replace("CHILD", ids_by_name["load"])
+    assert stored == json.loads(golden.replace("PARENT", ids_by_name["export"]))
 
 
 def test_a_child_that_others_can_share_continues(kit):

@@ -1,7 +1,9 @@
 """A spawned job with a unique key stops if only stopped parents have asked for it."""
 
+import json
 from asyncio import Event
 from collections import Counter
+from pathlib import Path
 from unittest.mock import patch
 
 import pytest
@@ -12,6 +14,7 @@ from coord.workers.jobs.fields import owners
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.steward import family_stops
 
+GOLDEN = Path(__file__).parents[3] / "golden" / "spawn-owners-level-10.json"
 app = App(strict=True)
 app.declare_limit("provider", Limit(rate=1, period="1m"))
 sent = Counter()
@@ -206,6 +209,23 @@ def test_a_job_whose_callers_are_unknown_is_spared(kit, key):
     job.cancel()
     kit.advance(minutes=10)
     assert recipients() == [0, 1, 2, 3]
+
+
+def test_the_stored_form_is_stable(kit):
+    first = start(kit, "keep", first=3)
+    second = push.enqueue("keep", 1)
+    kit.run()
+    places = app.jobs.places
+    (shared,) = (job for job in kit.jobs(state=State.LATER) if job.args["to"] == 3)
+    entry = places.unique(shared.job.unique) + shared.id.encode()
+    keys = (kv.key for kv in kit.client.get(places.spawned, prefix=True).kvs)
+    stored = {
+        "field of the job": {"_has_owners": json.loads(shared.kv.value)["_has_owners"]},
+        "entry after its revision": kit.client.get(entry).kvs[0].value.decode().partition(" ")[2],
+        "links": [key.decode() for key in keys if b"/joined/" in key],
+    }
+    golden = GOLDEN.read_text().replace("FIRST", first.id).replace("SECOND", second.id)
+    assert stored == json.loads(golden.replace("SEGMENT", ids["segment 0"]))
 
 
 def test_a_moved_job_is_stopped_unless_it_is_shared(kit):
