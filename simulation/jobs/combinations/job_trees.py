@@ -4,11 +4,15 @@ An operator cancels jobs at any depth, also from inside a running job, and later
 
 - The counts of the root add up, and agree with the jobs that exist and with those that have run.
 - No spawned job starts after the cancellation of an ancestor has returned, until it is resumed.
+  This includes jobs with unique keys, unless the operator has enqueued them too.
+- No job is stopped if the operator has enqueued it too, or if only functions with undos were
+  cancelled above it.
 - Each node has one job, which does not start again after its success was stored.
 - In the end, every node has succeeded, unless it or an ancestor was cancelled permanently.
 """
 
 import asyncio
+import random
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
@@ -17,9 +21,10 @@ from unittest.mock import patch
 from attrs import Factory, define
 
 from coord.errors import Refused
-from coord.workers import AsyncFlow, Context, JobFailed, Kit, Limit, NoRetry, State
+from coord.workers import AsyncFlow, Context, JobFailed, Kit, Limit, NoRetry, State, Unique
 from coord.workers.child import spawned_jobs
 from coord.workers.functions.call import Call
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.operations import fan_outs
 from coord.workers.steward import families
 from simulation.cluster.campaign import Outcome
@@ -40,6 +45,10 @@ def run_trees(seed: int, show: Callable[[str], None] | None = None) -> Outcome:
         return run_story(seed, _Story(seed, show), "2026-03-02T05:40:00Z")
 
 
+async def _undo() -> None:
+    pass
+
+
 @define
 class _Node:
     """One job of the tree. `ancestors` begins with the root."""
@@ -53,6 +62,9 @@ class _Node:
     cancels_while_running: bool
     children: list[int] = Factory(list)
     spawns: list[int] = Factory(list)
+    has_key: bool = False
+    has_undo: bool = False
+    is_joined: bool = False
     job_id: str = ""
     has_returned: bool = False
     has_succeeded: bool = False
@@ -66,11 +78,20 @@ class _Story(SeededStory):
         self._nodes: list[_Node] = []
         self._stopped: set[int] = set()
         self._resumed: set[int] = set()  # with their descendants, although a stop remains
+        self._ever_stopped: set[int] = set()
         self._violations: list[str] = []
         self._is_calm = False
         self._durable_share = self._random.choice((0, 0.15, 0.3))
         self._widths = self._random.choice(((0, 1, 2, 3), (0, 0, 2, 7), (1, 1, 1, 1, 1, 2)))
         self._grow((), is_child=False)
+        self._variety = random.Random(f"variety {seed}")
+        for node in self._nodes:
+            # The spawns of a job with a key would begin a family of their own.
+            is_spawned_leaf = node.ancestors and not (
+                node.is_child or node.spawns or node.is_durable
+            )
+            node.has_key = bool(is_spawned_leaf) and self._variety.random() < 0.4
+            node.has_undo = bool(node.children) and self._variety.random() < 0.4
 
         @self.app.job(name="plain", limits=["provider"], max_attempts=50)
         async def plain(ctx: Context, number: int) -> None:
@@ -83,6 +104,8 @@ class _Story(SeededStory):
         @self.app.job(name="durable", max_attempts=50)
         async def durable(flow: AsyncFlow, number: int) -> None:
             node = self._start(number, flow.id)
+            if node.has_undo:
+                flow.undo(_undo)
             for handle in await self.app.enqueue_many_async(map(self._call, node.children)):
                 with suppress(JobFailed):
                     await handle.result()
@@ -121,6 +144,8 @@ class _Story(SeededStory):
     def _call(self, number: int) -> Call[None]:
         node = self._nodes[number]
         function = self._durable if node.is_durable else self._plain
+        if node.has_key:
+            return function.options(delay=node.delay_s, unique=Unique(policy="keep")).call(number)
         return function.options(delay=node.delay_s).call(number)
 
     def _start(self, number: int, job_id: str) -> _Node:
@@ -132,7 +157,7 @@ class _Story(SeededStory):
             self._violations.append(f"node {number} runs again after its success")
         is_stopped = not self._stopped.isdisjoint(node.ancestors)
         is_resumed = not self._resumed.isdisjoint((*node.ancestors, number))
-        if is_stopped and not (is_resumed or node.is_child or is_replay):
+        if is_stopped and not (is_resumed or node.is_child or node.is_joined or is_replay):
             self._violations.append(f"node {number} starts after the stop of {self._stopped}")
         node.job_id = job_id
         if not is_replay:
@@ -156,6 +181,13 @@ class _Story(SeededStory):
 
     def _note_cancel(self, number: int, state: State) -> None:
         self._note("cancel", number, state.label)
+        node = self._nodes[number]
+        spares = node.has_undo and state is not State.DONE
+        # Its undo is certainly recorded only once it has enqueued its children.
+        if not (spares and any(self._nodes[child].job_id for child in node.children)):
+            self._ever_stopped.add(number)
+        if spares:
+            return
         self._stopped.add(number)
         # An earlier retry passes only the earlier stops.
         self._resumed = {
@@ -170,6 +202,7 @@ class _Story(SeededStory):
             kit.advance(seconds=self._random.choice((0.5, 1, 3)))
             states = self._check(kit)
             started = [node.number for node in self._nodes if node.job_id]
+            self._join_waiting_job(kit)
             action = self._random.random()
             if action < 0.2 and started:
                 number = self._random.choice((0, self._random.choice(started)))
@@ -184,6 +217,18 @@ class _Story(SeededStory):
             self._resume(kind, self._check(kit))
         kit.advance(minutes=5)
         self._check_end(self._check(kit))
+
+    def _join_waiting_job(self, kit: Kit) -> None:
+        """Enqueue the duplicate of a waiting job to which no stop has applied."""
+        for status in kit.jobs(state=State.PARKED):
+            assert status.args is not None
+            node = self._nodes[int(str(status.args["number"]))]
+            is_wanted = node.has_key and self._ever_stopped.isdisjoint(node.ancestors)
+            if is_wanted and not node.job_id and self._variety.random() < 0.3:
+                self._note("join", node.number)
+                node.is_joined = True
+                if self.app.enqueue(self._call(node.number)).id != status.id:
+                    self._violations.append(f"a duplicate has not joined node {node.number}")
 
     def _resume(self, kind: str, states: dict[int, State]) -> None:
         try:
@@ -208,7 +253,11 @@ class _Story(SeededStory):
         states: dict[int, State] = {}
         for status in kit.jobs():
             assert status.args is not None
-            states[int(str(status.args["number"]))] = status.state
+            node = self._nodes[int(str(status.args["number"]))]
+            states[node.number] = status.state
+            is_stopped = status.ending and status.ending.cause_code == cause_codes.RUN_STOPPED
+            if is_stopped and (node.is_joined or self._ever_stopped.isdisjoint(node.ancestors)):
+                self._violations.append(f"node {node.number} is stopped, but was to be spared")
         for number, state in states.items():
             node = self._nodes[number]
             node.has_succeeded = state is State.DONE

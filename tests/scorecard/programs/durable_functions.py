@@ -2,7 +2,7 @@
 
 from urllib.error import URLError
 
-from coord.workers import Flow, StepFailed
+from coord.workers import Context, Flow, StepFailed
 from tests.scorecard.program import OnTick, program
 from tests.scorecard.situations import HOUR, MINUTE, OTHER_ERRORS, ServiceError
 from tests.scorecard.world import World
@@ -23,6 +23,37 @@ def flow_undo(world: World) -> OnTick:
         sell.enqueue(item)
         world.intend(f"charge {item}", tick)
         world.intend(f"refund {item}", tick, reacts_to=item, reaction="undo")
+
+    return on_tick
+
+
+@program(HOUR, only=("20m", "4h"))
+def flow_cancelled(world: World) -> OnTick:
+    """An order is cancelled while the ledger entry of its charge may still be retrying."""
+
+    @world.job
+    def post(item: str) -> None:
+        world.call(item)
+
+    @world.job
+    def charge(ctx: Context, item: str) -> None:
+        ctx.spawn(post.call(item))
+
+    @world.job
+    def order(flow: Flow, item: str) -> None:
+        flow.undo(world.record, f"refund {item}")
+        charge.enqueue(item).result()
+        call_off.enqueue(flow.id)
+        flow.wait("shipped")
+
+    @world.job
+    def call_off(job_id: str) -> None:
+        world.app.handle(job_id).cancel()
+
+    def on_tick(tick: int) -> None:
+        (item,) = world.new_items(tick)
+        order.enqueue(item)
+        world.intend(f"refund {item}", tick)
 
     return on_tick
 

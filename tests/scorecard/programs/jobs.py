@@ -166,3 +166,28 @@ def batch(world: World) -> OnTick:
         world.call(*(row.item for row in rows))
 
     return _enqueue_items(world, insert, 3)
+
+
+@program(HOUR, only=("20m", "4h"))
+def shared_mailing(world: World) -> OnTick:
+    """Of two mailings to the same recipients, the first is cancelled."""
+
+    @world.job(unique=Unique(policy="keep"), delay="1m")
+    def send(item: str) -> None:
+        world.call(item)
+
+    @world.job
+    def mailing(ctx: Context, items: list[str]) -> None:
+        ctx.spawn(map(send.call, items))
+
+    @world.job(delay="30s")
+    def call_off(job_id: str) -> None:
+        world.app.handle(job_id).cancel()
+
+    def on_tick(tick: int) -> None:
+        items = [*world.new_items(tick, 2)]
+        first = mailing.enqueue(items)
+        mailing.enqueue(items)
+        call_off.enqueue(first.id)
+
+    return on_tick
