@@ -246,7 +246,8 @@ class JobStore:
 
         This also stops the jobs that the job has spawned, at any depth, even if it has succeeded.
         `continue_descendants` starts them again. Repeating the call stops only the work that was
-        continued or retried since, and never the jobs that handle the cancellation.
+        continued or retried since, and never the jobs that handle the cancellation. A job that
+        other callers need is spared, and so are the spawned jobs below a function with undos.
 
         Args:
             job_id: the job, or its outbox row. A row that still waits is never enqueued.
