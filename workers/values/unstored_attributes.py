@@ -114,4 +114,4 @@ def _is_resource(value: object) -> bool:
     cls: type = type(value)
     if value is None or isinstance(value, Enum | type) or is_data_class(cls):
         return False
-    return callable(value) or cls.__eq__ is object.__eq__
+    return callable(value) or not any("__eq__" in vars(base) for base in cls.__mro__[:-1])
