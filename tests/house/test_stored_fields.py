@@ -54,6 +54,8 @@ RECORDED_IN = {
     "timetable.intervals": "jobs",
 }
 """The packages in which a release had the modules and packages that have since moved."""
+RECORDED_AS = {"StoredItem": "StreamItem"}
+"""The names under which a release has stored the structs that have since been renamed."""
 REWRITTEN = (Job, Schedule, ScheduleState, Backfill, Run, GateState)
 
 
@@ -75,7 +77,7 @@ def stored_structs():
             for name, kind in vars(module).items():
                 is_own = isinstance(kind, msgspec.StructMeta) and kind.__module__ == module.__name__
                 if is_own and kind.__name__ == name and is_stored(f"{path}.{name}"):
-                    yield f"{recorded_package(path)}.{name}", kind
+                    yield f"{recorded_package(path)}.{RECORDED_AS.get(name, name)}", kind
 
 
 def without_level(structs, recorded):

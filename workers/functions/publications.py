@@ -7,7 +7,7 @@ sends no request while nothing changes.
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
-from typing import Any
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 
@@ -22,6 +22,7 @@ from coord.workers.codecs.sealing import unseal_async
 from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.errors import JobFailed
 from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.queries.lookup import find_moved, find_surely
@@ -59,10 +60,10 @@ class StoredItem(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     offset: int
     step: str
     index: int
-    note: bytes = b""  # which 0.13.0 ignores
+    note: Annotated[bytes, Since(10, is_optional=True)] = b""
 
 
-class StoredState(msgspec.Struct, frozen=True):
+class StoredState(NamedTuple):
     """The encoded value of a state, and an encoded type note, which may be of an earlier value."""
 
     value: bytes
