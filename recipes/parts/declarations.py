@@ -1,10 +1,10 @@
-"""Records which recipes programs use, for `coord doctor` and for the check of settings.
+"""Records which recipes programs use, for `coord doctor`, the console and checks of settings.
 
 Programs that declare the same thing share the keys under `coord.recipes/PREFIX\\0KIND\\0DIGEST\\0`:
 
     details        what they declare
     unended        written when a program starts, and deleted when the last one ends normally
-    running/LEASE  one for each running program, under its session
+    running/LEASE  the name of each running program, under its session
 
 The first two have a lease of a week, which programs renew daily. Members apply a user's permissions
 for PREFIX to these keys too (`coord/auth/permission_set.py`). Declaring is best effort: it never
@@ -31,6 +31,7 @@ from coord.client.concurrency.tasks import first_of
 from coord.client.retrying import is_closed
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.process import forks as process
+from coord.process.user import process_name
 from coord.protocol.folders import DECLARATIONS
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import LeaseKeepAliveReply, Txn, TxnOp
@@ -70,7 +71,7 @@ class Declared:
 
     Attributes:
         kind, prefix, details: as passed to `Declaration`.
-        running: the number of programs that run with this declaration.
+        programs: the names of the processes that run with this declaration.
         has_ended: all of them have stopped, and the last one ended normally.
         revision: grows whenever such a program starts, and daily while one runs.
     """
@@ -78,9 +79,14 @@ class Declared:
     kind: RecipeKind
     prefix: bytes
     details: bytes
-    running: int
+    programs: tuple[str, ...]
     has_ended: bool
     revision: int
+
+    @property
+    def running(self) -> int:
+        """The number of programs that run with this declaration."""
+        return len(self.programs)
 
 
 class _Store(SessionStore, LeaseMaker, Protocol):
@@ -225,7 +231,7 @@ class Declaration:
             # Again, because another program may have just superseded the details.
             ops.put(self._folder + _DETAILS, self._details, lease=lease),
             ops.put(self._folder + _UNENDED, lease=lease),
-            ops.put(self._running_key, lease=session.lease),
+            ops.put(self._running_key, process_name(), lease=session.lease),
         ]
 
     async def _end_briefly(self) -> None:
@@ -305,7 +311,11 @@ def decode_declarations(kvs: Iterable[KeyValue]) -> list[Declared]:
             kinds[kind],
             prefix,
             details=folder[_DETAILS].value,
-            running=sum(name.startswith(_RUNNING) for name in folder),
+            programs=tuple(
+                kv.value.decode(errors="replace")
+                for name, kv in folder.items()
+                if name.startswith(_RUNNING)
+            ),
             has_ended=_UNENDED not in folder,
             revision=folder[_DETAILS].mod_revision,
         )

@@ -2,7 +2,8 @@
 
 Only a program can run all checks of a setting. While it rejects a value, it keeps a key under
 `config-rejected/KEY` with a lease, so the report ends when the value or the program is replaced.
-The report contains the revision of the rejected value. Those of 0.13.0 are empty.
+The report contains the revision of the rejected value and the name of the process. Those of 0.13.0
+are empty.
 """
 
 import asyncio
@@ -10,10 +11,14 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, Self
+
+import msgspec
 
 from coord.client.concurrency.tasks import first_of
 from coord.errors import ErrorCode, Refused
+from coord.process.user import process_name
+from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, SessionStore
 from coord.recipes.parts.paging import Pages
 
@@ -21,6 +26,24 @@ PREFIX = b"config-rejected/"
 _TTL_MS = 30_000
 
 log = logging.getLogger("coord")
+
+
+class Rejection(msgspec.Struct, frozen=True):
+    """One report. `revision` is 0 and `program` is empty if a program of 0.13.0 has written it."""
+
+    key: bytes
+    revision: int
+    program: str
+
+    @classmethod
+    def decode(cls, kv: KeyValue) -> Self:
+        """Return the report in a key under `PREFIX`."""
+        revision, _, program = kv.value.partition(b" ")
+        return cls(
+            kv.key.removeprefix(PREFIX).rpartition(b"\0")[0],
+            int(revision[:20]) if revision.isdigit() else 0,
+            program.decode(errors="replace"),
+        )
 
 
 async def report_rejections(
@@ -33,7 +56,7 @@ async def report_rejections(
         async with client.session(ttl=_TTL_MS / 1000) as session:
             for key, revision in revisions.items():
                 report = PREFIX + key + b"\0%x" % session.lease
-                await client.put(report, b"%d" % revision, lease=session.lease)
+                await client.put(report, f"{revision} {process_name()}", lease=session.lease)
             await first_of(until(), session.lost.wait())
     except Refused as error:
         if error.code is not ErrorCode.PERMISSION_DENIED:
@@ -52,7 +75,7 @@ async def wait_for_rejection(client: KeyStore, key: bytes, revision: int, wait_s
     with suppress(TimeoutError):
         async with asyncio.timeout(wait_s), reports as batches:
             async for batch in batches:
-                if any(event.kv.value == b"%d" % revision for event in batch.events):
+                if any(Rejection.decode(event.kv).revision == revision for event in batch.events):
                     return True
     return False
 
@@ -60,6 +83,5 @@ async def wait_for_rejection(client: KeyStore, key: bytes, revision: int, wait_s
 async def read_rejections(client: KeyStore, prefix: bytes = b"") -> Counter[str]:
     """Return how many programs reject each setting under a prefix, by its key."""
     pages = Pages(client, PREFIX + prefix, limit=1_000)
-    reports = [kv.key async for page in pages for kv in page.kvs]
-    keys = (report.removeprefix(PREFIX).rpartition(b"\0")[0] for report in reports)
+    keys = [Rejection.decode(kv).key async for page in pages for kv in page.kvs]
     return Counter(key.decode(errors="backslashreplace") for key in keys)

@@ -44,12 +44,14 @@ class Marks(msgspec.Struct, frozen=True, omit_defaults=True):
         drainable: whether the process that holds the key follows the instance's drain.
         unhealthy: set while the health check fails.
         drain: a copy of the drain, so that callers need no second watch.
+        healthy_since_unix_ms: when it was registered or has recovered; 0 while it is unhealthy.
     """
 
     leases: tuple[int, ...] = ()
     drainable: bool = False
     unhealthy: Unhealthy | None = None
     drain: Drain | None = None
+    healthy_since_unix_ms: int = 0
 
 
 class InstanceStatus(msgspec.Struct, frozen=True):

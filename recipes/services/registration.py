@@ -33,6 +33,7 @@ from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.closing import before_close
 from coord.recipes.parts.declarations import Declaration
 from coord.recipes.parts.interfaces import KeptLease, SessionStore, only
+from coord.recipes.parts.timer import WallTimer
 from coord.recipes.parts.waits import until_changed, while_kept
 from coord.recipes.presence import Presence
 from coord.recipes.services.health import HealthCheck
@@ -190,7 +191,10 @@ class Registration(Presence):
         if self._health is not None and not self._health.is_passing:
             unhealthy = stored.marks.unhealthy or self._health.unhealthy
         leases = tuple(sorted({lease, *stored.marks.leases} - ended))
-        return Marks(leases, stored.is_drainable, unhealthy, stored.drain)
+        since_unix_ms = stored.marks.healthy_since_unix_ms or WallTimer().now_unix_ms()
+        return Marks(
+            leases, stored.is_drainable, unhealthy, stored.drain, 0 if unhealthy else since_unix_ms
+        )
 
     @property
     def _is_passing(self) -> bool:

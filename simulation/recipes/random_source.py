@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest import mock
 
+from coord.recipes.parts import declarations, setting_rejections
 from simulation.cluster.schedule import Schedule
 
 EPOCH_MS = 1_700_000_000_000.0
@@ -29,5 +30,8 @@ def seeded(schedule: Schedule) -> Iterator[None]:
         mock.patch.object(secrets, "token_hex", token_hex),
         mock.patch.object(time, "time_ns", now_ns),
         mock.patch.object(time, "time", now_s),
+        # The real name contains the ID of this process, which differs from run to run.
+        mock.patch.object(declarations, "process_name", return_value="simulated"),
+        mock.patch.object(setting_rejections, "process_name", return_value="simulated"),
     ):
         yield
