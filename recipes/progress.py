@@ -33,6 +33,7 @@ from coord.recipes.parts.threads import thread_safe
 from coord.recipes.parts.waits import while_kept
 from coord.recipes.view import View
 
+PREFIX = "progress/"  # where `coord progress` and the console look by default
 SENT_BYTES = 1_000_000  # in one request, unless a single report is larger
 LEAVE_TIMEOUT_S = 1.0  # for the last reports when the reporter is closed
 DECLARE_AFTER_S = 5.0  # a reporter for one short task leaves no declaration behind

@@ -4,7 +4,7 @@ Nothing here writes, so no gate is opened. The cost does not grow with the numbe
 """
 
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -14,13 +14,15 @@ from coord.errors import Misuse
 from coord.protocol.requests import SortOrder
 from coord.recipes.consumer import ConsumerDetails
 from coord.recipes.gates.awaited import Place, find_unfinished
+from coord.recipes.gates.conditions import Signal, leaves
 from coord.recipes.gates.gate import Opening
 from coord.recipes.gates.queue_gate import NAME
 from coord.recipes.gates.records import Declared, Explanation, all_of, decoded
 from coord.recipes.gates.watch import declared_gate
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.recipes.queue import Counts, Queue, id_text
+from coord.recipes.parts.paging import read_each, read_keys
+from coord.recipes.queue import Counts, Queue, id_bytes, id_text
 
 COMMAND_PREFIX = "queues/"  # where `coord items` has its queues by default
 SHOWN_MAX = 10
@@ -79,6 +81,32 @@ class QueueStatus(msgspec.Struct, frozen=True):
     blockers: list[Blocker]
 
 
+class GateRecord(msgspec.Struct, frozen=True):
+    """The stored declaration and opening of a gate. Either can be missing."""
+
+    name: str
+    declared: Declared | None
+    opening: Opening | None
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether it holds back new items. A gate for batches does so between its openings."""
+        return self.declared is not None and (self.opening is None or bool(self.declared.queue))
+
+    @property
+    def signals(self) -> list[str]:
+        """The keys of the signals in its condition."""
+        parts = leaves(self.declared.condition) if self.declared else ()
+        return [part.key for part in parts if isinstance(part, Signal)]
+
+    async def explain(self, client: KeyStore) -> Explanation | None:
+        """Evaluate its condition; None if it has no valid declaration."""
+        if self.declared is not None:
+            with suppress(Misuse):  # no consumer can use an invalid declaration either
+                return await declared_gate(client, id_bytes(self.name), self.declared).explain()
+        return None
+
+
 async def read_queue_status(
     client: KeyStore, prefix: bytes, details: Iterable[bytes] = ()
 ) -> QueueStatus:
@@ -86,18 +114,31 @@ async def read_queue_status(
     queue = Queue(client, prefix)
     first_dead = ops.get(queue.dead, prefix=True, limit=SHOWN_MAX, keys_only=True)
     (found,) = (await client.txn(success=[first_dead])).replies
-    dead = [await _dead_item(queue, id_text(kv.key[len(queue.dead) :])) for kv in all_of(found)]
+    dead = await read_dead_items(
+        queue, [id_text(kv.key[len(queue.dead) :]) for kv in all_of(found)]
+    )
     gates = []
     blockers = []
-    for name in sorted({id_text(prefix + NAME), *filter(None, map(_own_gate, details))}):
-        key = name.encode(errors="surrogateescape")
-        reply = await client.txn(success=[ops.get(key + b"/declared"), ops.get(key + b"/open")])
-        declaration, latch = map(only, reply.replies)
-        if (declared := decoded(declaration, Declared)) is not None:
-            with suppress(Misuse):  # no consumer can use an invalid declaration either
-                gates.append(await declared_gate(client, key, declared).explain())
-        blockers += await blockers_of(client, name, decoded(latch, Opening), prefix)
+    for gate in await read_gates(client, gate_names(prefix, details)):
+        if (explanation := await gate.explain(client)) is not None:
+            gates.append(explanation)
+        blockers += await blockers_of(client, gate.name, gate.opening, prefix)
     return QueueStatus(await queue.counts(), dead, gates, blockers)
+
+
+def gate_names(prefix: bytes, details: Iterable[bytes]) -> list[str]:
+    """Return the names of a queue's stored gate, and of the gates in its consumers' `details`."""
+    return sorted({id_text(prefix + NAME), *filter(None, map(_own_gate, details))})
+
+
+async def read_gates(client: KeyStore, names: Sequence[str]) -> list[GateRecord]:
+    """Read the records of gates together."""
+    keys = [id_bytes(name) + suffix for name in names for suffix in (b"/declared", b"/open")]
+    kvs = await read_keys(client, keys)
+    return [
+        GateRecord(name, decoded(declaration, Declared), decoded(latch, Opening))
+        for name, declaration, latch in zip(names, kvs[::2], kvs[1::2], strict=True)
+    ]
 
 
 async def blockers_of(
@@ -110,7 +151,9 @@ async def blockers_of(
     blockers = []
     for each in () if found is None else found[0]:
         item = each.item
-        dead = await _dead_item(Queue(client, prefix), item.id) if each.place == "dead" else None
+        dead = None
+        if each.place == "dead":
+            (dead,) = await read_dead_items(Queue(client, prefix), [item.id])
         blockers.append(Blocker(gate, item.item, item.id, each.place, dead))
     return blockers
 
@@ -126,15 +169,21 @@ def item_command(action: str, prefix: bytes, item: str) -> str:
     return shlex.join(["coord", "items", action, *option, *separator, name, item])
 
 
-async def _dead_item(queue: Queue, item: str) -> DeadItem:
-    tries = queue.tries(item)
-    last = only(await queue.client.get(tries, prefix=True, limit=1, sort_order=SortOrder.DESCEND))
-    return DeadItem(
-        item,
-        "" if last is None else last.value.decode(errors="replace"),
-        item_command("revive", queue.prefix, item),
-        item_command("discard", queue.prefix, item),
-    )
+async def read_dead_items(queue: Queue, items: Sequence[str]) -> list[DeadItem]:
+    """Read the causes of dead items together."""
+    reads = [
+        ops.get(queue.tries(item), prefix=True, limit=1, sort_order=SortOrder.DESCEND)
+        for item in items
+    ]
+    return [
+        DeadItem(
+            item,
+            "" if last is None else last.value.decode(errors="replace"),
+            item_command("revive", queue.prefix, item),
+            item_command("discard", queue.prefix, item),
+        )
+        for item, last in zip(items, map(only, await read_each(queue.client, reads)), strict=True)
+    ]
 
 
 def _own_gate(details: bytes) -> str:

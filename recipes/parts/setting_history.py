@@ -67,32 +67,41 @@ class SettingHistory:
         history = await ask(self._client, ops.get(self._prefix, prefix=True), serializable=True)
         return [edit for kv in history.kvs if (edit := _decode(kv))]
 
-    async def write(self, value: bytes) -> int:
+    async def write(self, value: bytes, *, if_revision: int | None = None) -> int:
         """Change the setting, and return the revision.
 
         If the user may not access the history, only the setting is written.
+
+        Args:
+            value: the new value.
+            if_revision: the revision of the value that the caller has seen; 0 if there was none.
+
+        Raises:
+            Refused: the setting has another revision. Nothing was written.
         """
         try:
             while True:
                 edits, revision = await self._read()
-                if written := await self._append(edits, revision, value, by=""):
+                if if_revision not in (None, revision):
+                    raise self._conflict()
+                if written := await self._append(edits, revision, value):
                     return written
         except Refused as error:
             if error.code is not ErrorCode.PERMISSION_DENIED:
                 raise
-        reply = await self._client.put(self._key, value)
+        unchanged = [] if if_revision is None else [ops.modified(self._key, "==", if_revision)]
+        reply = await self._client.txn(unchanged, [ops.put(self._key, value)])
+        if not reply.succeeded:
+            raise self._conflict()
         text = "the edit of %s is not in its history; that needs readwrite on the prefix %s"
         log.warning(text, self._name, PREFIX.decode() + self._name)
         return reply.revision
 
-    async def undo(
-        self, number: int | None = None, *, by: str = "", if_revision: int | None = None
-    ) -> int:
+    async def undo(self, number: int | None = None, *, if_revision: int | None = None) -> int:
         """Restore the state from before an edit, as a new edit, and return the revision.
 
         Args:
             number: the edit; by default, the last one.
-            by: the author; by default, the client's user.
             if_revision: the `revision` of the last edit that the caller has seen.
 
         Raises:
@@ -106,9 +115,12 @@ class SettingHistory:
         if previous is None:
             raise Refused(f"the history of {self._name} has no value from before edit {number}")
         is_unchanged = if_revision in (None, edits[-1].revision)
-        if is_unchanged and (written := await self._append(edits, revision, previous.value, by)):
+        if is_unchanged and (written := await self._append(edits, revision, previous.value)):
             return written
-        raise Refused(f"{self._name} has changed in the meantime; check its history and try again")
+        raise self._conflict()
+
+    def _conflict(self) -> Refused:
+        return Refused(f"{self._name} has changed in the meantime; check its history and try again")
 
     async def _read(self) -> tuple[list[Edit], int]:
         """Return the edits, and the revision of the setting's key or 0 if it is missing."""
@@ -135,11 +147,11 @@ class SettingHistory:
             edits.append(Edit(last.number + 1))
         return edits, current.mod_revision if current else 0
 
-    async def _append(self, edits: list[Edit], revision: int, value: bytes | None, by: str) -> int:
+    async def _append(self, edits: list[Edit], revision: int, value: bytes | None) -> int:
         """Write a value unless the key has changed since `revision`; return 0 if it has."""
         last = edits[-1] if edits else Edit(0)
         edit = _create_edit(last.number + 1, value, 0 if value is None else last.version + 1)
-        author = by or await find_author(self._client)
+        author = await find_author(self._client)
         edit = replace(edit, by=author, unix_ms=time.time_ns() // 10**6)
         unrecorded = [last, edit] if edits and not last.by else [edit]
         steps: list[TxnOp] = [ops.delete(self._key) if value is None else ops.put(self._key, value)]

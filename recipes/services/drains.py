@@ -31,6 +31,7 @@ from coord.recipes.services.records import (
 )
 
 DRAIN_MS = 3_600_000
+_DRAINS = b"drains/"
 
 
 @frozen
@@ -63,7 +64,7 @@ class Drains:
 
     def key(self, address: str) -> bytes:
         """Return the key of a drain. A permission for the service's prefix covers it."""
-        return DECLARATIONS + self._prefix + b"drains/" + ops.text_bytes(address)
+        return DECLARATIONS + self._prefix + _DRAINS + ops.text_bytes(address)
 
     async def preview(self, address: str) -> DrainPreview:
         """Check a drain without changing anything.
@@ -143,6 +144,12 @@ class Drains:
             steps: list[TxnOp] = [ops.delete(self.key(address)), *_marking(kv, None)]
             if (await self._client.txn([unchanged], steps)).succeeded:
                 return True
+
+
+def split_drain_key(registry_prefix: bytes, key: bytes) -> tuple[bytes, bytes] | None:
+    """Return the service and the address in the key of a drain; None for any other key."""
+    service, _, rest = key.removeprefix(DECLARATIONS + registry_prefix).partition(b"/")
+    return (service, rest.removeprefix(_DRAINS)) if rest.startswith(_DRAINS) else None
 
 
 def _marking(kv: KeyValue | None, drain: Drain | None) -> list[Put]:

@@ -19,6 +19,7 @@ from tests.workers.console.test_day_and_sheet_pages import EXAMPLE, choose_file
 
 SHOP_PICTURES = {
     "overview": ("console-overview.png", "light", 880),
+    "settings": ("console-settings.png", "light", 740),
     "keys": ("console-keys.png", "dark", 740),
     "locks": ("console-locks.png", "dark", 740),
     "grid": ("console-grid.png", "light", 880),

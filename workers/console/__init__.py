@@ -26,5 +26,5 @@ The data that pages show:
   page_wording               refusals and warnings without flags and Python arguments
   run_grid                   the outcomes of a schedule's runs, day by day
   step_attempts              the attempts of durable steps, from the history of their records
-  coordination/              reads keys, their changes, and locks
+  coordination/              reads keys, locks, settings, services and item queues
 """

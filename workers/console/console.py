@@ -11,6 +11,7 @@ from attrs import evolve, field, frozen
 from starlette.requests import Request
 
 from coord.process.user import on_behalf_of, this_person
+from coord.workers.actions.recipes import RecipeActions
 from coord.workers.console.live_feed import LiveFeed
 from coord.workers.console.overview_cache import OverviewCache
 from coord.workers.console.registry_cache import RegistryCache
@@ -80,6 +81,11 @@ class Console:
     def limits(self) -> LimitStore:
         """A limit store with this user's permissions."""
         return LimitStore(self.jobs.job_space)
+
+    @property
+    def recipes(self) -> RecipeActions:
+        """The changes of recipes, with this user's permissions."""
+        return RecipeActions(self.jobs.client, self.jobs.activity)
 
     @property
     def cluster_user(self) -> str:

@@ -9,9 +9,9 @@ The value of a setting is only in its own history. A program's calls are recorde
 resumes or purges, opens or closes a gate, approves, undoes, or cancels or retries a pipeline.
 
 You can undo the latest change to a queue, schedule or gate if it paused or resumed the queue,
-edited the schedule, or opened or approved the gate. You can also undo an import or another bulk
-action. The filter finds a bulk action by the name of any schedule that it was given, and an
-approval by the name of its pipeline or schedule.
+edited the schedule, or opened or approved the gate. You can also undo the latest edit of a setting,
+a drain, an import or another bulk action. The filter finds a bulk action by the name of any
+schedule that it was given, and an approval by the name of its pipeline or schedule.
 """
 
 import functools

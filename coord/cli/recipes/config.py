@@ -1,6 +1,5 @@
 """`coord config`: read, change and follow an application's settings."""
 
-import os
 import shlex
 from collections import Counter
 from datetime import UTC, datetime
@@ -12,6 +11,7 @@ import msgspec
 from coord.cli.arguments import BYTES
 from coord.cli.output import Format, Table, print_bytes, print_result, readable, write_out
 from coord.cli.recipes.connection import with_aio_client
+from coord.cli.recipes.recording import recorded_actions
 from coord.client.ops import key_bytes
 from coord.process.terminal import escaped
 from coord.protocol.model import Event, EventKind, KeyValue
@@ -19,14 +19,10 @@ from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import SessionStore
 from coord.recipes.parts.setting_checks import SettingChecks
 from coord.recipes.parts.setting_history import Edit, SettingHistory
-from coord.recipes.parts.setting_rejections import read_rejections, wait_for_rejection
-from coord.recipes.parts.timer import WallTimer
-from coord.workers.jobs.activity import ActivityLog
-from coord.workers.jobs.keys import SPACE_DEFAULT, Places
+from coord.recipes.parts.setting_rejections import read_rejections
+from coord.workers.actions.recipes import SETTINGS_PREFIX as PREFIX
+from coord.workers.actions.recipes import InvalidSetting
 from coord.workers.jobs.role_fallback import if_permitted
-
-PREFIX = "config/"
-REJECTION_WAIT_S = 1.0  # for programs to run validators that their declarations cannot express
 
 
 @click.group(name="config")
@@ -182,11 +178,24 @@ def _warn(text: str) -> None:
 @click.argument("name")
 @click.argument("value", type=BYTES)
 @click.option("--force", is_flag=True, help="Write the value even if programs would reject it.")
+@click.option(
+    "--if-revision",
+    type=click.IntRange(0),
+    help="Write only if the setting still has this revision, as shown by `coord config get -w "
+    "table`. 0 means that it has no value.",
+)
 @_prefixed
 @write_out()
 @with_aio_client
 async def set_(
-    client: SessionStore, form: Format, app: str, name: str, value: bytes, force: bool, prefix: str
+    client: SessionStore,
+    form: Format,
+    app: str,
+    name: str,
+    value: bytes,
+    force: bool,
+    if_revision: int | None,
+    prefix: str,
 ) -> None:
     """Set the setting NAME of APP to VALUE.
 
@@ -202,28 +211,28 @@ async def set_(
         coord config set search rate 250
         coord config set search hosts '["10.0.0.7", "10.0.0.8"]'
     """
-    setting = _open_history(client, prefix, app, name)
-    folder = _app_folder(prefix, app)
-    verdict = (await SettingChecks.read(client, key_bytes(folder))).check(name, value)
-    if verdict.refusal and not force:
+    folder = key_bytes(_app_folder(prefix, app))
+    _check_setting(name)
+    try:
+        async with recorded_actions(client) as actions:
+            saved = await actions.set_setting(
+                folder, name, value, force=force, if_revision=if_revision
+            )
+    except InvalidSetting as error:
         raise click.ClickException(
             f"{name} was not changed, because {readable(value)!r:.100} is invalid: "
-            f"{escaped(verdict.refusal)}. To write it anyway, add --force."
+            f"{escaped(str(error))}. To write it anyway, add --force."
+        ) from error
+    if saved.warning:
+        _warn(saved.warning)
+    if saved.is_rejected:
+        options = () if prefix == PREFIX else ("--prefix", prefix)
+        raise click.ClickException(
+            f"{name} was changed, but a running program rejects the value and keeps its "
+            "previous one. The program's log has the reason. To undo the change, run: "
+            f"coord config undo {shlex.join((app, name, *options))}"
         )
-    revision = await setting.write(value)
-    await _record_activity(client, "set", folder + name)
-    if warning := verdict.refusal or verdict.warning:
-        _warn(warning)
-    if verdict.may_be_rejected and not force:
-        with if_permitted():
-            key = key_bytes(folder + name)
-            if await wait_for_rejection(client, key, revision, REJECTION_WAIT_S):
-                options = () if prefix == PREFIX else ("--prefix", prefix)
-                raise click.ClickException(
-                    f"{name} was changed, but a running program rejects the value and keeps its "
-                    "previous one. The program's log has the reason. To undo the change, run: "
-                    f"coord config undo {shlex.join((app, name, *options))}"
-                )
+    revision = saved.revision
     print_result(
         form,
         {"revision": revision},
@@ -281,8 +290,8 @@ async def undo(
         coord config undo search rate
     """
     setting = _open_history(client, prefix, app, name)
-    await setting.undo(edit)
-    await _record_activity(client, "undo", _app_folder(prefix, app) + name)
+    async with recorded_actions(client) as actions:
+        await actions.undo_setting(key_bytes(_app_folder(prefix, app) + name), edit)
     current = (await setting.read())[-1]
     print_result(form, lambda: _edit_json(current), lambda: f"{name} is now {_edit_value(current)}")
     if current.value is not None:
@@ -295,14 +304,6 @@ def _open_history(client: SessionStore, prefix: str, app: str, name: str) -> Set
     start = _app_folder(prefix, app)
     _check_setting(name)
     return SettingHistory(client, key_bytes(start + name))
-
-
-async def _record_activity(client: SessionStore, action: str, key: str) -> None:
-    """Record an edit in the job space's activity log, without the value, which may be secret."""
-    space = key_bytes(os.environ.get("COORD_SPACE", "").strip() or SPACE_DEFAULT)
-    activity = ActivityLog(client, Places(space), WallTimer())
-    async with activity.acting("command"):
-        await activity.record(action, "setting", readable(key_bytes(key)))
 
 
 def _edit_json(edit: Edit) -> dict[str, object]:

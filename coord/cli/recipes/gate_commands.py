@@ -10,6 +10,7 @@ from coord.cli.arguments import BYTES, SECONDS
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.cli.recipes.connection import with_aio_client
 from coord.cli.recipes.queue_items import folder, prefixed
+from coord.cli.recipes.recording import recorded_actions
 from coord.recipes.gates.conditions import (
     AllOf,
     AnyOf,
@@ -47,6 +48,11 @@ from coord.recipes.queue_status import Blocker, blockers_of
     "--send", "message", type=BYTES, metavar="MESSAGE", help="Send the signal, with a message."
 )
 @click.option(
+    "--signal-key",
+    metavar="KEY",
+    help="With --send: the key of the signal, if a program has declared its own `Signal`.",
+)
+@click.option(
     "--open",
     "opened_by",
     metavar="WHO",
@@ -63,6 +69,7 @@ async def gate(
     name: str,
     is_any: bool,
     message: bytes | None,
+    signal_key: str | None,
     opened_by: str | None,
     remove: bool,
     wait: bool,
@@ -87,10 +94,13 @@ async def gate(
     asked = [condition is not None, message is not None, opened_by is not None, remove]
     if sum(asked) > 1:
         raise click.UsageError("conditions, --send, --open and --remove are mutually exclusive")
+    if signal_key is not None and message is None:
+        raise click.UsageError("--signal-key needs --send")
     if condition is not None:
         await gate.set(condition)
     elif message is not None:
-        await client.put(_signal_key(start), message)
+        async with recorded_actions(client) as actions:
+            await actions.send_signal(start.encode(), message, signal_key)
     elif opened_by is not None and not await gate.force(opened_by):
         raise click.ClickException(f"{name} has no gate")
     elif remove:

@@ -16,9 +16,8 @@ from coord.cli.output import PIPED_WIDTH, Format, print_result, write_out
 from coord.cli.recipes.connection import with_aio_client
 from coord.process.rich_console import EscapingConsole
 from coord.recipes.parts.interfaces import SessionStore
-from coord.recipes.progress import Board, Progress, rolled_up
+from coord.recipes.progress import PREFIX, Board, Progress, rolled_up
 
-PREFIX = "progress/"
 BAR_COLUMNS = 30
 
 Tasks = Mapping[str, Progress]

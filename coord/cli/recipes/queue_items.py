@@ -22,10 +22,11 @@ from coord.cli.output import (
 from coord.cli.recipes.command_runner import Stage
 from coord.cli.recipes.connection import cluster_options, connecting, with_aio_client
 from coord.cli.recipes.queue_consumer import ItemConsumer, Wanted
+from coord.cli.recipes.recording import recorded_actions
 from coord.client import ops
 from coord.process.text_files import read_input_lines
 from coord.recipes.consumer import Consumer
-from coord.recipes.id_queue import AnyQueue, IdQueue
+from coord.recipes.id_queue import AnyQueue
 from coord.recipes.parts.interfaces import KeyStore, SessionStore
 from coord.recipes.queue import Claimed, Queue, QueueSettings
 from coord.recipes.queue_status import COMMAND_PREFIX
@@ -283,7 +284,8 @@ async def revive(client: SessionStore, form: Format, name: str, item: str, prefi
     Example:
         coord items revive mail 000000000000002a0000
     """
-    was_dead = await Queue(client, folder(prefix, name)).revive(item)
+    async with recorded_actions(client) as actions:
+        was_dead = await actions.revive_item(ops.key_bytes(folder(prefix, name)), item)
     _print_dead_item(form, name, item, "revived", was_dead=was_dead)
 
 
@@ -302,10 +304,9 @@ async def discard(client: SessionStore, form: Format, name: str, item: str, pref
     Example:
         coord items discard mail 000000000000002a0000
     """
-    start = folder(prefix, name)
-    has_names = bool((await client.get(f"{start}name/", prefix=True, limit=1)).kvs)
-    queue = IdQueue(client, start) if has_names else Queue(client, start)
-    _print_dead_item(form, name, item, "discarded", was_dead=await queue.discard(item))
+    async with recorded_actions(client) as actions:
+        was_dead = await actions.discard_item(ops.key_bytes(folder(prefix, name)), item)
+    _print_dead_item(form, name, item, "discarded", was_dead=was_dead)
 
 
 def _print_dead_item(form: Format, name: str, item: str, outcome: str, *, was_dead: bool) -> None:

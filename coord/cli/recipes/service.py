@@ -13,6 +13,8 @@ from coord.cli.arguments import SECONDS
 from coord.cli.confirmation import YES, confirm
 from coord.cli.output import Format, Table, print_result, print_table, write_out
 from coord.cli.recipes.connection import with_aio_client
+from coord.cli.recipes.recording import recorded_actions
+from coord.client.ops import key_bytes
 from coord.durations import span_text
 from coord.recipes.errors import LastInstance
 from coord.recipes.parts.interfaces import SessionStore
@@ -215,19 +217,21 @@ async def drain(
     """
     if permanent and duration_ms is not None:
         raise click.UsageError("--for and --permanent cannot be used together")
-    add_drain = partial(
-        Registry(client, prefix).drain,
-        name,
-        address,
-        duration=None if duration_ms is None else duration_ms / 1000,
-        permanent=permanent,
-        reason=reason,
-    )
-    try:
-        added = await add_drain()
-    except LastInstance:
-        confirm(f"drain the last usable instance of {name}, so that callers find none", yes)
-        added = await add_drain(force=True)
+    async with recorded_actions(client) as actions:
+        add_drain = partial(
+            actions.drain,
+            key_bytes(prefix),
+            name,
+            address,
+            duration_s=None if duration_ms is None else duration_ms / 1000,
+            permanent=permanent,
+            reason=reason,
+        )
+        try:
+            added = await add_drain(force=False)
+        except LastInstance:
+            confirm(f"drain the last usable instance of {name}, so that callers find none", yes)
+            added = await add_drain(force=True)
     print_result(
         form,
         {"service": name, "address": address, **msgspec.to_builtins(added)},
@@ -248,7 +252,8 @@ async def undrain(client: SessionStore, form: Format, name: str, address: str, p
     Example:
         coord service undrain search 10.0.0.7:80
     """
-    was_drained = await Registry(client, prefix).undrain(name, address)
+    async with recorded_actions(client) as actions:
+        was_drained = await actions.undrain(key_bytes(prefix), name, address)
     print_result(
         form,
         {"service": name, "address": address, "was_drained": was_drained},

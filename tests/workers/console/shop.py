@@ -195,7 +195,11 @@ def paths(served: Served) -> dict[str, str]:
         "queue": "queues/payments", "activity": "activity", "search": "jobs?text=ann",
         "keys": "keys?prefix=config/", "key": "keys?key=config/checkout", "leases": "leases",
         "lease": f"leases/{FIRST_LEASE:x}", "locks": "locks", "services": "services",
-        "builds": "builds",
+        "builds": "builds", "settings": "settings?prefix=config/search/",
+        "setting": "settings?key=config/search/page_size",
+        "item-queues": "items", "item-queue": "items?prefix=queues/imports/",
+        "partitions": "partitions", "partitioner": "partitions?prefix=collectors/",
+        "progress": "progress",
         "members": "members", "everything": "search?text=re",
         "gate": "gates/release", "new-gate": "gates/new", **served.do(find),
     }  # fmt: skip

@@ -9,8 +9,8 @@ from coord.client.client import Client
 from coord.recipes.builds import status
 from coord.recipes.parts.line import lease_name
 from coord.recipes.progress import Progress
-from coord.recipes.registry import Instance
 from coord.workers.jobs.store import JobStore
+from tests.workers.console.shop_recipes import fill_recipes
 
 FIRST_LEASE = 0x694D_81F3_2A07_C410
 SETTINGS = (
@@ -36,11 +36,8 @@ async def fill_coordination(jobs: JobStore) -> None:
     """Write what the recipes would, under leases that outlast this client."""
     client = cast("Client", jobs.client)
     leases = {host: FIRST_LEASE + 0x1D3 * number for number, host in enumerate(HOSTS)}
-    for number, (host, lease) in enumerate(leases.items()):
+    for lease in leases.values():
         await client.grant(ttl=1800, lease=lease)
-        instance = Instance(f"10.0.4.{11 + number}:8080", 1, {"host": host, "release": "1.4"})
-        key = f"services/{host.partition('-')[0]}/{instance.address}"
-        await client.put(key, msgspec.json.encode(instance), lease=lease)
     for prefix, hosts in LINES.items():
         for host in hosts:
             await client.put(prefix.encode() + lease_name(leases[host]), host, lease=leases[host])
@@ -48,6 +45,7 @@ async def fill_coordination(jobs: JobStore) -> None:
         await client.put(f"config/{name}", msgspec.json.encode(value))
     await client.delete("config/flags/new-search")
     await _fill_build(jobs, leases["search-1"])
+    await fill_recipes(client, leases)
 
 
 async def _fill_build(jobs: JobStore, lease: int) -> None:

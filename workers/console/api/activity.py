@@ -5,7 +5,11 @@ from typing import Annotated
 import msgspec
 from starlette.requests import Request
 
+from coord.workers.actions.recipes import edit_revision_of, instance_of
 from coord.workers.console.console import Console, console_of
+from coord.workers.console.coordination.display import parse_key
+from coord.workers.console.coordination.key_space import KeySpace
+from coord.workers.console.coordination.settings import may_undo
 from coord.workers.console.offers import Offer
 from coord.workers.console.operation import (
     After,
@@ -69,6 +73,7 @@ async def list_activity(
     histories: dict[str, tuple[Version, ...]] = {}
     titles = ScheduleTitles(console_of(request).schedules)
     changed_later: set[tuple[str, str]] = set()
+    space: KeySpace | None = None
     async for record_id, record in console_of(request).jobs.activity.newest():
         subjects = {
             (record.kind, subject_name) for subject_name in (*record.names, *record.more_names)
@@ -83,6 +88,9 @@ async def list_activity(
                 if is_latest_change or record.action_id
                 else None
             )
+            if is_latest_change and record.kind in ("setting", "instance"):
+                space = space or await KeySpace.of(console_of(request).jobs)
+                undo = _build_recipe_undo_offer(space, record)
             fields = msgspec.structs.asdict(record)
             fields["pipeline"] = record.pipeline or None
             del fields["more_names"]
@@ -139,6 +147,17 @@ async def _build_undo_offer(console: Console, record: Activity) -> Offer | None:
         return await _build_edit_undo_offer(console, record, path)
     if opposite := _OPPOSITES.get((record.kind, record.action)):
         return Offer("Undo", f"{path}/{opposite}")
+    return None
+
+
+def _build_recipe_undo_offer(space: KeySpace, record: Activity) -> Offer | None:
+    """Return the request that undoes the edit of a setting or a drain, if the user may send it."""
+    name = record.names[0]
+    subject = f"{record.kind} {name}"
+    if (revision := edit_revision_of(record)) and may_undo(space, parse_key(name)):
+        return Offer("Undo", "/api/v1/settings/undo", {"key": name, "revision": revision}, subject)
+    if record.action == "drain" and space.may_write(parse_key(name)):
+        return Offer("Undo", "/api/v1/services/undrain", instance_of(record), subject)
     return None
 
 

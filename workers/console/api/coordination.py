@@ -1,9 +1,9 @@
-"""Show keys, leases, locks and services. Nothing is changed."""
+"""Show keys, leases and locks. Nothing is changed."""
 
 import asyncio
 import heapq
 import re
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 from starlette.requests import Request
@@ -12,7 +12,6 @@ from coord.auth.places import SYSTEM
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.requests import LeaseTimeToLiveReply
-from coord.recipes import registry
 from coord.workers.console.console import console_of
 from coord.workers.console.coordination.changes import (
     KeyChanges,
@@ -24,7 +23,6 @@ from coord.workers.console.coordination.display import (
     key_text,
     lease_text,
     parse_key,
-    without_secrets,
 )
 from coord.workers.console.coordination.folders import Folder, list_folder
 from coord.workers.console.coordination.key_space import KeySpace, prefix_span
@@ -33,7 +31,6 @@ from coord.workers.console.operation import (
     After,
     operation,
 )
-from coord.workers.formatting.redaction import redacted
 
 PAGE_ROWS = 50
 Revision = Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]
@@ -62,24 +59,6 @@ class LeasePage(msgspec.Struct):
 
     leases: list[ListedLease]
     count: int
-    after: str
-
-
-class ServiceInstance(msgspec.Struct):
-    """A registered address of a service."""
-
-    service: str
-    address: str
-    weight: float
-    metadata: Any
-    lease: str
-
-
-class ServicePage(msgspec.Struct):
-    """A page of a registry. With `is_partial`, the user may not read all of it."""
-
-    instances: list[ServiceInstance]
-    is_partial: bool
     after: str
 
 
@@ -146,34 +125,6 @@ async def lease(request: Request, id: str, after: After = "") -> LeaseKeys:
 async def locks(request: Request, prefix: str = "", after: After = "") -> LockPage:
     """Return a page of the locks, semaphores, elections and elected builds under `prefix`."""
     return await list_locks(await _open_key_space(request), parse_key(prefix), parse_key(after))
-
-
-@operation("GET /services", name="list_services")
-async def services(request: Request, prefix: str = "", after: After = "") -> ServicePage:
-    """Return a page of the instances in the registry at `prefix`."""
-    space = await _open_key_space(request)
-    registry_prefix = parse_key(prefix) or registry.PREFIX.encode()
-    low, high = prefix_span(registry_prefix)
-    kvs = await space.read(max(low, parse_key(after)), high, PAGE_ROWS + 1, keys_only=False)
-    after = key_text(kvs.pop().key) if len(kvs) > PAGE_ROWS else ""
-    instances = []
-    for kv in kvs:
-        service, _, address = kv.key.removeprefix(registry_prefix).partition(b"/")
-        if (instance := registry.decode(kv)) and instance.address.encode() == address:
-            instances.append(
-                ServiceInstance(
-                    service=key_text(service),
-                    address=redacted(instance.address),
-                    weight=instance.weight,
-                    metadata=without_secrets(instance.metadata),
-                    lease=lease_text(kv.lease),
-                )
-            )
-    return ServicePage(
-        instances=instances,
-        is_partial=not space.permissions.may_read(low, high),
-        after=after,
-    )
 
 
 async def _open_key_space(request: Request) -> KeySpace:

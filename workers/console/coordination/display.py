@@ -12,7 +12,12 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.line import lease_name
 from coord.workers.formatting.redaction import redacted
 from coord.workers.jobs.fields.depth import check_depth
-from coord.workers.jobs.fields.secret_patterns import HIDDEN, mentions_secret
+from coord.workers.jobs.fields.secret_patterns import (
+    HIDDEN,
+    hide_secrets,
+    is_quantity,
+    mentions_secret,
+)
 from coord.workers.jobs.keys import Places
 
 # Searching longer values for secrets would hold up other requests.
@@ -20,6 +25,7 @@ VALUE_BYTES_MAX = 64 * 1024
 LISTED_BYTES_MAX = 4 * 1024
 PREVIEW_CHARS = 160
 _NEEDS_ESCAPE = re.compile(rb"[\x00-\x1f\x7f\\]")
+_NUMBER = re.compile(rb"-?[\d.]+")
 _ESCAPE = re.compile(rb"\\x([0-9a-fA-F]{2})")
 
 
@@ -54,7 +60,7 @@ class KeyVersion(msgspec.Struct):
 
 def describe_key(kv: KeyValue, places: Places, *, full: bool = False) -> KeyVersion:
     """Return one version of a key; without `full`, only the beginning of its value."""
-    form, text = _format_value(kv, places, VALUE_BYTES_MAX if full else LISTED_BYTES_MAX)
+    form, text = format_value(kv, places, VALUE_BYTES_MAX if full else LISTED_BYTES_MAX)
     if full and form == "json":
         text = msgspec.json.format(text)
     return KeyVersion(
@@ -77,11 +83,28 @@ def without_secrets(value: object) -> Any:
     return _hide_secret_strings(redacted(value, full=True))
 
 
-def _format_value(kv: KeyValue, places: Places, bytes_max: int) -> tuple[str, str]:
+def error_text(text: str) -> str:
+    """Return the beginning of an error message, without its secrets."""
+    return "\n".join(map(hide_secrets, text[:LISTED_BYTES_MAX].splitlines()))
+
+
+def is_secret(key: bytes, value: bytes) -> bool:
+    """Tell whether the name of a key hides its value.
+
+    As in the arguments of jobs, a switch or a quantity stays visible, such as `max_tokens`.
+    """
+    folder, _, name = key_text(key).rpartition("/")
+    if not value or not mentions_secret(f"{folder}/{name}"):
+        return False
+    is_harmless = value in (b"true", b"false") or (is_quantity(name) and _NUMBER.fullmatch(value))
+    return mentions_secret(folder) or not is_harmless
+
+
+def format_value(kv: KeyValue, places: Places, bytes_max: int) -> tuple[str, str]:
     """Return "json" or "text" with the value, or else the reason why it is not shown."""
     if kv.key.startswith(places.space) and not kv.key.startswith((places.steward, places.waker)):
         return "internal", ""  # only the pages of jobs know where their secrets are
-    if kv.value and mentions_secret(key_text(kv.key)):
+    if is_secret(kv.key, kv.value):
         return "hidden", ""
     if len(kv.value) > bytes_max:
         return "large", ""

@@ -4,18 +4,25 @@ The cluster refuses a range unless all of it is permitted, so only the permitted
 still checks each request. The keys of users and roles are never included, even for root.
 """
 
+from collections.abc import Iterable
 from typing import Self, cast
 
 from attrs import frozen
 
-from coord.auth.permission_set import PermissionSet, span_of
+from coord.auth.permission_set import PermissionSet, Spans, span_of
 from coord.auth.places import SYSTEM
 from coord.client import ops
 from coord.client.client import Client
+from coord.protocol.folders import DECLARATIONS
 from coord.protocol.model import KeyValue
+from coord.recipes.parts.declarations import Declared, RecipeKind, decode_declarations
+from coord.recipes.parts.paging import Pages, read_each
 from coord.workers.jobs.interfaces import permissions_of, user_of
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.store import JobStore
+
+KEYS_SEARCHED = 10_000
 
 Span = tuple[bytes, bytes]
 """The first key of a range, and the first after it."""
@@ -45,6 +52,38 @@ class KeySpace:
     def spans(self, low: bytes, high: bytes) -> list[Span]:
         """Return the readable parts of a range."""
         return self.permissions.readable(low, min(high, SYSTEM))
+
+    def may_read(self, key: bytes) -> bool:
+        """Tell whether the user may read one key."""
+        return key < SYSTEM and self.permissions.may_read(key, ops.key_after(key))
+
+    def may_write(self, key: bytes) -> bool:
+        """Tell whether the user may write one key."""
+        return key < SYSTEM and self.permissions.may_write(key, ops.key_after(key))
+
+    def may_read_all(self, prefix: bytes) -> bool:
+        """Tell whether the user may read all keys with a prefix."""
+        return prefix < SYSTEM and self.permissions.may_read(*prefix_span(prefix))
+
+    async def read_prefixes(
+        self, prefixes: Iterable[bytes], *, limit: int = KEYS_SEARCHED, keys_only: bool = True
+    ) -> list[KeyValue]:
+        """Return the readable keys under many prefixes, in order, up to `limit` for each range."""
+        reads = [
+            ops.get(start, range_end=end, limit=limit, keys_only=keys_only)
+            for span in Spans(map(prefix_span, prefixes)).within(b"", SYSTEM)
+            for start, end in self.spans(*span)
+        ]
+        return [kv for reply in await read_each(self.client, reads) for kv in reply.kvs]
+
+    async def read_declarations(self, *kinds: RecipeKind, prefix: bytes = b"") -> list[Declared]:
+        """Return the readable declarations of some kinds of recipes under a prefix."""
+        kvs: list[KeyValue] = []
+        with if_permitted():  # members of 0.13.0 know no permissions for declarations
+            for span in self.spans(*prefix_span(DECLARATIONS + prefix)):
+                async for page in Pages(self.client, *span, limit=KEYS_SEARCHED):
+                    kvs += page.kvs
+        return [each for each in decode_declarations(kvs) if each.kind in kinds]
 
     async def read(
         self, low: bytes, high: bytes, limit: int, *, keys_only: bool = True

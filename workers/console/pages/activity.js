@@ -3,6 +3,7 @@
 import { get, getIfAllowed } from "./api.js";
 import { formValues, h } from "./dom.js";
 import { absoluteTime, emptyText, link, pageHeader, section, table } from "./components.js";
+import { servicePath, settingPath, withQuery } from "./coordination.js";
 import { formatNumber, formatPeriod, plural, runTitle } from "./format.js";
 import { icon } from "./icons.js";
 import { offerButton } from "./questions.js";
@@ -65,7 +66,9 @@ export function view({ records, after, unfinished, titles }, { query }, { go, re
 }
 
 function pageOf(kind, name) {
-  if (kind === "setting") return `/keys?${new URLSearchParams({ key: name })}`;
+  if (kind === "setting") return settingPath(name);
+  if (kind === "instance") return servicePath(name);
+  if (kind === "item queue") return withQuery("/items", { prefix: name });
   if (kind === "tag") return `/jobs?${new URLSearchParams({ tag: name })}`;
   return WITHOUT_PAGES[kind] ?? (WITH_ICONS.includes(kind) ? `/${kind}s/${encodeURIComponent(name)}` : "/");
 }

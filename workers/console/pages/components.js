@@ -11,7 +11,7 @@ const SLOW_MS = 3_000; // a change without an answer is reported after this time
 /** The event of the window with which main.js announces that it opens a page. */
 export const PAGE_OPENED = "page-opened";
 
-const DESTRUCTIVE = /^(Cancel|Delete|Drop|Redo|Reject|Remove|Stop|Skip job|Skip cleanup)\b/;
+const DESTRUCTIVE = /^(Cancel|Delete|Discard|Drop|Redo|Reject|Remove|Stop|Skip job|Skip cleanup)\b/;
 let remindOf = () => "";
 
 /** The class that makes a button red if its label names an action that deletes or stops something. */

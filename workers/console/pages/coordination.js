@@ -1,8 +1,11 @@
-// What the pages of keys, leases, locks and services share.
+// What the pages of keys, leases, locks and the other recipes share.
 
+/// <reference lib="es2024" />
+
+import { get } from "./api.js";
 import { formValues, h } from "./dom.js";
 import { link } from "./components.js";
-import { formatDuration } from "./format.js";
+import { formatDuration, formatNumber } from "./format.js";
 
 const NOT_SHOWN = { hidden: "(hidden)", binary: "(binary)", large: "(large)", internal: "(job data)" };
 
@@ -12,9 +15,23 @@ export function withQuery(path, parameters) {
   return query.size ? `${path}?${query}` : path;
 }
 
+/** Like `get`, with those parameters that have a value.
+ * @template {string} Path
+ * @param {Path} path
+ * @returns {Promise<Answer<Path>>} */
+export const getWith = (path, parameters) => get(withQuery(path, parameters));
+
 export const keyLink = (key, ...label) =>
   link(withQuery("/keys", { key }), label.length ? label : h("code", null, key));
 export const folderLink = (prefix, ...label) => link(withQuery("/keys", { prefix }), label);
+export const settingPath = (key) => withQuery("/settings", { key });
+
+/** The page of a service, from its prefix or the key of one of its instances. */
+export function servicePath(key) {
+  const [, prefix, service] = /^(.*\/|)([^/]+)\/[^/]*$/.exec(key.replace(/[^/]+:\/\//, "")) ?? [];
+  return withQuery("/services", { prefix, service });
+}
+
 export const leaseLink = (id) => id && link(`/leases/${id}`, h("code", null, id));
 
 /** A value, or why there is none to see. */
@@ -50,6 +67,48 @@ export function prefixForm({ part, query }, go, placeholder) {
     h("button", null, "Show"),
   );
 }
+
+/** The filters of a list: a text for the parameter `search`, and a menu for each [parameter, label, options]. */
+export function searchForm({ part, query }, go, placeholder, ...menus) {
+  const show = (form) => go(withQuery(`/${part}`, { prefix: query.get("prefix"), ...formValues(form) }));
+  const onsubmit = (event) => {
+    event.preventDefault();
+    show(event.currentTarget);
+  };
+  const menu = ([name, label, options]) =>
+    h(
+      "label",
+      null,
+      label,
+      h(
+        "select",
+        { name, onchange: (event) => show(event.currentTarget.form) },
+        [["", "All"], ...options].map(([value, text]) =>
+          h("option", { value, selected: value === (query.get(name) ?? "") }, text),
+        ),
+      ),
+    );
+  const search = query.get("search") ?? "";
+  return h(
+    "form",
+    { class: "filters", role: "search", "aria-label": "Filter", onsubmit, "data-key": `search ${search}` },
+    h(
+      "label",
+      { class: "wide" },
+      "Filter",
+      h("input", { type: "search", name: "search", value: search, placeholder, "data-own": true }),
+    ),
+    menus.map(menu),
+    h("button", null, "Filter"),
+  );
+}
+
+/** The column for a count. With `isProblem`, any count above zero is highlighted. */
+export const countColumn = (name, isProblem = false) => [
+  name,
+  (row) => (isProblem && row[name] ? h("strong", { class: "bad" }, formatNumber(row[name])) : formatNumber(row[name])),
+  "number",
+];
 
 /** Links to the first and the next page. */
 export function pager({ part, name, query }, next, [firstLabel, nextLabel] = ["First page", "Next page"]) {

@@ -1,8 +1,9 @@
 // All gates, with the value and target of each condition, and buttons for approvals.
 
-import { get, isAllowed } from "./api.js";
+import { get, getIfAllowed, isAllowed } from "./api.js";
 import { h } from "./dom.js";
-import { badge, elapsedTime, emptyText, link, pageHeader, relativeTime } from "./components.js";
+import { badge, elapsedTime, emptyText, link, pageHeader, relativeTime, section } from "./components.js";
+import { withQuery } from "./coordination.js";
 import { formatDuration, formatNumber, formatTime, plural } from "./format.js";
 import { planButton } from "./plan_dialog.js";
 
@@ -10,10 +11,14 @@ const SLOTS_MAX = 50;
 
 export const topic = "all"; // conditions can depend on queues and jobs
 export const title = () => "Gates";
-export const load = () => get("/api/v1/gates");
 
-/** @param {Loaded<typeof load>} gates */
-export function view(gates, _route, { refresh }) {
+export async function load() {
+  const [gates, { queues }] = await Promise.all([get("/api/v1/gates"), getIfAllowed("/api/v1/items", { queues: [] })]);
+  return { gates, closedItemQueues: queues.filter((queue) => queue.closed_gates) };
+}
+
+/** @param {Loaded<typeof load>} data */
+export function view({ gates, closedItemQueues }, _route, { refresh }) {
   return [
     pageHeader(
       "Gates",
@@ -33,9 +38,18 @@ export function view(gates, _route, { refresh }) {
           ),
         )
       : emptyText(
-          "There are no gates. A gate keeps a queue closed until its conditions are met.",
+          "There are no gates for jobs. A gate keeps a queue closed until its conditions are met.",
           isAllowed("/api/v1/gates") && [" ", link("/gates/new", "Create one"), "."],
         ),
+    closedItemQueues.length > 0 &&
+      section(
+        "Item queues with a closed gate",
+        h(
+          "ul",
+          { class: "card found" },
+          closedItemQueues.map(({ prefix }) => h("li", null, link(withQuery("/items", { prefix }), prefix))),
+        ),
+      ),
   ];
 }
 

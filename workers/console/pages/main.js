@@ -7,7 +7,17 @@ import { hasUnkeptDrafts } from "./drafts.js";
 import { formatClock, zone } from "./format.js";
 import { dropClick, holdEarlyClicks, releaseClick } from "./held_clicks.js";
 import { logInPage } from "./log_in.js";
-import { backLink, closeMenu, drawNav, drawSettings, hasOnlySomeSchedules, startShell, TITLES } from "./shell.js";
+import {
+  backLink,
+  clearSections,
+  closeMenu,
+  drawNav,
+  drawSettings,
+  hasOnlySomeSchedules,
+  loadSections,
+  startShell,
+  TITLES,
+} from "./shell.js";
 import { drawStatus, status } from "./status.js";
 
 // The page at /jobs is jobs.js, that of one job is job.js. Each page exports title(route), topic (of its
@@ -127,6 +137,7 @@ async function refresh({ isNews = false } = {}) {
     }
     current.loadedAt = Date.now();
     drawStatus();
+    if (!main.querySelector(".log-in")) loadSections().then(() => drawNav(shown.route.part));
   } while (isOutdated && shown.page);
   loading = false;
 }
@@ -159,6 +170,7 @@ function showLogIn(current) {
 /** Show the page again after a log-in or log-out. */
 async function restart() {
   clearSession();
+  clearSections();
   wasLoggedIn = false;
   await Promise.all([openFirstPage(), drawUser()]);
 }

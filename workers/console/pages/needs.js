@@ -3,6 +3,7 @@
 import { isAllowed, post } from "./api.js";
 import { h } from "./dom.js";
 import { emptyText, foldedLine } from "./components.js";
+import { servicePath, settingPath, withQuery } from "./coordination.js";
 import { formatNumber, hasVariants, plural, runTitle } from "./format.js";
 import { icon } from "./icons.js";
 import { offerButton, reasonField, RETRY } from "./questions.js";
@@ -212,7 +213,10 @@ function pageOf({ kind, name }) {
     schedule: `/schedules/${name}`,
     gate: `/gates/${name}`,
     pipeline: `/pipelines/${name}`,
-    setting: `/keys?${new URLSearchParams({ key: name })}`,
+    setting: settingPath(name),
+    service: servicePath(name),
+    items: withQuery("/items", { prefix: name }),
+    partitioner: withQuery("/partitions", { prefix: name }),
     build: "/builds",
     worker: "/workers",
     steward: "/workers",

@@ -3,6 +3,7 @@
 import { getIfAllowed } from "./api.js";
 import { addApprovals, runState } from "./approvals.js";
 import { badge, emptyText, link, pageHeader, section } from "./components.js";
+import { settingPath } from "./coordination.js";
 import { h } from "./dom.js";
 import { chosenName, pipelineTitle, scheduleLabel } from "./format.js";
 import { apiQuery } from "./job_search.js";
@@ -77,9 +78,8 @@ function kindsFor(text) {
     },
     {
       title: "Settings",
-      all: "/keys?prefix=config/",
-      find: async () =>
-        (await read("settings", { search: text }))?.map((key) => [`/keys?${new URLSearchParams({ key })}`, key]),
+      all: `/settings?${new URLSearchParams({ search: text })}`,
+      find: async () => (await read("settings", { search: text }))?.map((key) => [settingPath(key), key]),
     },
     { title: "Workers", all: "/workers", find: () => named("/api/v1/workers", () => "/workers") },
   ];

@@ -10,11 +10,11 @@ export function settingHistory(key, edits, onUndone) {
     restores &&
     planButton("Undo", "/api/v1/settings/undo", { key, number }, { subject: `setting ${key}`, onDone: onUndone });
   const columns = [
-    ["edit", (edit) => edit.number, "number"],
+    ["edit", (edit) => `Edit ${edit.number}`, "short"],
     ["value", ({ value }) => (value.form === "deleted" ? "(deleted)" : valueText(value)), "value"],
     ["by", (edit) => edit.by || "unknown"],
     ["time", (edit) => (edit.unix_ms ? absoluteTime(edit.unix_ms) : "")],
-    ["action", undoButton],
+    ["", undoButton, "acts"],
   ];
   return table("Edits of this setting", columns, edits, (edit) => edit.number);
 }

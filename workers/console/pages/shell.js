@@ -1,6 +1,6 @@
 // What surrounds every page: the search, the navigation and the settings.
 
-import { allowedNames, getSession } from "./api.js";
+import { allowedNames, get, getSession } from "./api.js";
 import { h, morph } from "./dom.js";
 import { browserZone, chooseZone, zone } from "./format.js";
 import { icon } from "./icons.js";
@@ -10,16 +10,23 @@ const GROUPS = {
   Work: { jobs: "Jobs", errors: "Errors", queues: "Queues", functions: "Functions", workers: "Workers" },
   Automation: { schedules: "Schedules", pipelines: "Pipelines", gates: "Gates", builds: "Builds" },
   Coordination: {
+    settings: "Settings",
+    services: "Services",
+    items: "Item queues",
+    partitions: "Partitions",
+    progress: "Progress",
     keys: "Keys",
     leases: "Leases",
     locks: "Locks and elections",
-    services: "Services",
     members: "Members",
   },
 };
 // The pages of the access keys 0 to 9.
 const ACCESS_KEYS = "activity,,jobs,schedules,queues,gates,pipelines,workers,errors,functions".split(",");
 const SCHEDULE_PAGES = ["schedules", "activity"]; // all that a role for some schedules usually needs
+// These are in the menu only while they have content. On the other pages, a user can create some.
+const OPTIONAL_PAGES = ["pipelines", "builds", "settings", "services", "items", "partitions", "progress"];
+const SECTIONS_MS = 15_000; // how long the console's answer about their content is used
 const THEME_KEY = "coord-theme";
 
 /** The title of each page in the navigation, by its path. */
@@ -55,12 +62,28 @@ export function startShell(go) {
 export const closeMenu = () => showMenu(false);
 export const hasOnlySomeSchedules = () => allowedNames("schedules").length > 0;
 
+let sections = { readAt: 0, withContent: [] };
+
+/** Forget which pages have content, because that depends on the user. */
+export function clearSections() {
+  sections = { readAt: 0, withContent: [] };
+}
+
+/** Read which pages have content, unless that was done recently. After a failure, the menu stays as it is. */
+export async function loadSections() {
+  const current = sections;
+  if (Date.now() - current.readAt < SECTIONS_MS) return;
+  current.readAt = Date.now();
+  current.withContent = await get("/api/v1/sections").catch(() => current.withContent);
+}
+
 export function drawNav(part) {
   const item = ([path, title]) =>
     h(
       "a",
       {
         href: `/${path}`,
+        "data-key": path || "overview",
         accesskey: ACCESS_KEYS.includes(path) && ACCESS_KEYS.indexOf(path),
         "aria-current": path === part && "page",
       },
@@ -68,7 +91,8 @@ export function drawNav(part) {
       title,
     );
   const main = hasOnlySomeSchedules() ? SCHEDULE_PAGES : [];
-  const others = (pages) => Object.entries(pages).filter(([path]) => !main.includes(path));
+  const isListed = (path) => path === part || !OPTIONAL_PAGES.includes(path) || sections.withContent.includes(path);
+  const others = (pages) => Object.entries(pages).filter(([path]) => !main.includes(path) && isListed(path));
   const groups = Object.entries(GROUPS).map(([name, pages]) =>
     h("div", null, name && h("p", null, name), others(pages).map(item)),
   );
@@ -84,8 +108,8 @@ export function drawNav(part) {
 }
 
 /** The link from the page of a single thing to its list. */
-export const backLink = ({ part, name }) =>
-  name && h("a", { class: "back", href: `/${part}` }, icon("left"), TITLES[part]);
+export const listLink = (part) => h("a", { class: "back", href: `/${part}` }, icon("left"), TITLES[part]);
+export const backLink = ({ part, name }) => name && listLink(part);
 
 export async function drawSettings(drawPage) {
   const { version } = await getSession();

@@ -9,7 +9,6 @@ import msgspec
 import pytest
 
 from coord import ops
-from coord.cli.recipes import config as commands
 from coord.recipes import Config
 from coord.recipes.parts import setting_rejections
 from coord.testing.local import settle
@@ -172,7 +171,7 @@ def test_an_undo_restores_a_rejected_value_with_a_warning(coord_command: Any) ->
 def test_a_validator_of_a_running_program_is_awaited(
     coord_command, monkeypatch, earlier, exit_code
 ):
-    monkeypatch.setattr(commands, "REJECTION_WAIT_S", 5 if exit_code else 0.05)
+    monkeypatch.setattr("coord.workers.actions.recipes.REJECTION_WAIT_S", 5 if exit_code else 0.05)
     declare(coord_command)
     cluster = coord_command.cluster
 

@@ -1,11 +1,11 @@
-"""Scenarios for workers, problems, builds and settings."""
+"""Scenarios for workers, problems and builds."""
 
 import os
 import socket
 
 import msgspec
 
-from coord.recipes import Build, Config
+from coord.recipes import Build
 from coord.workers.builds import actions
 from coord.workers.worker_registry import WorkerEntry
 from tests.workers.console.api.queue_scenarios import enqueue
@@ -134,19 +134,4 @@ def delete_a_build(browser):
         shows=("version 1", "Servers stop using it"),
         is_done=lambda: not browser.call(lambda: browser.jobs.client.get(key)).kvs,
         meanwhile=publish_version,
-    )
-
-
-@scenario("undo_setting_edit")
-def undo_the_edit_of_a_setting(browser):
-    config = Config(browser.jobs.client, next_to_space(browser, "config/"))
-    key = next_to_space(browser, "config/discount")
-    for value in ("15%", "20%"):
-        browser.call(lambda value=value: config.set("discount", value))
-    yield Case(
-        path="/settings/undo",
-        body={"key": key, "number": 2},
-        shows=("20%", "15%"),
-        is_done=lambda: b"15%" in browser.call(lambda: browser.jobs.client.get(key)).kvs[0].value,
-        meanwhile=lambda: browser.call(lambda: config.set("discount", "25%")),
     )
