@@ -220,11 +220,11 @@ class _Story(SeededStory):
 
     def _join_waiting_job(self, kit: Kit) -> None:
         """Enqueue the duplicate of a waiting job to which no stop has applied."""
-        for status in kit.jobs(state=State.PARKED):
+        for status in (*kit.jobs(state=State.PARKED), *kit.jobs(state=State.LATER)):
             assert status.args is not None
             node = self._nodes[int(str(status.args["number"]))]
             is_wanted = node.has_key and self._ever_stopped.isdisjoint(node.ancestors)
-            if is_wanted and not node.job_id and self._variety.random() < 0.3:
+            if is_wanted and not (node.job_id or node.is_joined) and self._variety.random() < 0.7:
                 self._note("join", node.number)
                 node.is_joined = True
                 if self.app.enqueue(self._call(node.number)).id != status.id:
