@@ -32,6 +32,7 @@ from coord.workers.jobs.families.index import (
     decode_fan_out,
     job_id_in,
 )
+from coord.workers.jobs.families.members import has_joined_unfinished
 from coord.workers.jobs.families.membership import CHILDREN, is_run_key, parse_run_key, root_of
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.lifecycle.tagged_parents import tagged_parents_prefix
@@ -190,6 +191,7 @@ def _run_prefix(tenure: Tenure, family: str) -> bytes:
 async def _forget(tenure: Tenure, families: Sequence[str]) -> None:
     """Delete the stopped fan-outs of some families, and then their indexes and stops."""
     keys = FamilyKeys(tenure.places)
+    families = await _drop_sharing_families(tenure, families)
     await _delete_entries_of_purged_jobs(tenure, [*filter(root_of, families)])
     reads = [ops.get(keys.fan_outs(family), prefix=True) for family in families]
     replies = await read_each(tenure.client, reads)
@@ -207,6 +209,18 @@ async def _forget(tenure: Tenure, families: Sequence[str]) -> None:
     await commit_txns(tenure, trims)
     # A slow chain may never add MERGED_RECORDS records within the term of one steward.
     await with_each(alive, partial(_merge_additions, tenure))
+
+
+async def _drop_sharing_families(tenure: Tenure, families: Sequence[str]) -> list[str]:
+    """Remove the families whose stops still decide about a member of another family."""
+    keys = FamilyKeys(tenure.places)
+    probes = [ops.get(keys.joined(family), prefix=True, count_only=True) for family in families]
+    replies = await read_each(tenure.client, probes)
+    return [
+        family
+        for family, reply in zip(families, replies, strict=True)
+        if not (reply.count and await has_joined_unfinished(tenure.job_space, family))
+    ]
 
 
 async def _delete_entries_of_purged_jobs(tenure: Tenure, families: Sequence[str]) -> None:

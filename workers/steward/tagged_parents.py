@@ -10,7 +10,7 @@ from coord.client import ops
 from coord.recipes.parts.interfaces import UntilCompacted
 from coord.recipes.parts.paging import Pages, read_each
 from coord.workers.jobs.families.index import EntryKind, FamilyKeys
-from coord.workers.jobs.families.members import iter_members, read_fan_outs
+from coord.workers.jobs.families.members import has_joined_unfinished, iter_members, read_fan_outs
 from coord.workers.jobs.families.membership import CHILDREN
 from coord.workers.jobs.fields.lineage import Branch
 from coord.workers.jobs.lifecycle.tagged_parents import decode_tagged_parent, tagged_parents_prefix
@@ -24,15 +24,16 @@ _KINDS: tuple[EntryKind, ...] = ("open", "dead", "stopped", "failed")
 async def delete_unneeded_records(tenure: Tenure) -> int:
     """Check the records that exist now, and return how many are kept."""
     revision = (await tenure.client.txn()).revision
-    listed_by_family: dict[str, Set[str]] = {}
+    needed_by_family: dict[str, Set[str] | None] = {}
 
     async def is_needed(branch: Branch) -> bool:
         """Decide for a family that has members."""
         if not branch.ancestors:
             return True
-        if branch.family not in listed_by_family:
-            listed_by_family[branch.family] = await _read_ancestors(tenure, branch.family, revision)
-        return branch.ancestors[-1] in listed_by_family[branch.family]
+        if branch.family not in needed_by_family:
+            needed_by_family[branch.family] = await _read_ancestors(tenure, branch.family, revision)
+        needed = needed_by_family[branch.family]
+        return needed is None or branch.ancestors[-1] in needed
 
     kept_count = 0
     prefix = tagged_parents_prefix(tenure.places)
@@ -61,9 +62,11 @@ async def _select_with_members(tenure: Tenure, families: Set[str], revision: int
     return {family for (family, _), reply in zip(probes, replies, strict=True) if reply.kvs}
 
 
-async def _read_ancestors(tenure: Tenure, family: str, revision: int) -> set[str]:
-    """Return the jobs that the members of a family list as their ancestors."""
+async def _read_ancestors(tenure: Tenure, family: str, revision: int) -> set[str] | None:
+    """Return the ancestors of a family's members; None if any job may share another's member."""
     space = tenure.job_space
+    if await has_joined_unfinished(space, family, revision):
+        return None
     ancestors = {*fan_out.ancestors for fan_out in await read_fan_outs(space, family, revision)}
     for name in (family, CHILDREN + family):
         for kind in _KINDS:

@@ -24,9 +24,9 @@ from coord.workers.actions.plan import Plan
 from coord.workers.jobs.families.stops import select_kind
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
+from coord.workers.jobs.operations.counted_cancellation import cancel_and_count, find_to_cancel
 from coord.workers.jobs.operations.ids import is_row_id, resolved
-from coord.workers.jobs.operations.purge import end_each, find_readable
-from coord.workers.jobs.operations.stop_reach import cancel_and_count
+from coord.workers.jobs.operations.purge import end_each
 from coord.workers.jobs.operations.tag_cancellation import TagCancellation
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.states import State
@@ -91,7 +91,7 @@ async def cancel(
         ids = [status.id for status in statuses]
         await confirm_for_jobs(store.job_space, ids, yes, "cancel", skips_undos=now)
     else:
-        statuses = [status async for status in find_readable(store.job_space, set(ids))]
+        statuses = await find_to_cancel(store.job_space, set(ids))
 
     async def cancel_one(job_id: JobId) -> None:
         _print_state(job_id, await store.cancel(job_id, reason, now=now), form)

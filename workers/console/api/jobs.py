@@ -60,9 +60,9 @@ from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.operations import last_attempts
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.cancelled_jobs import CancelledJobs
+from coord.workers.jobs.operations.counted_cancellation import cancel_and_count, find_to_cancel
 from coord.workers.jobs.operations.ids import resolved
-from coord.workers.jobs.operations.purge import CHUNK_JOBS, find_readable, must_end_newest_first
-from coord.workers.jobs.operations.stop_reach import cancel_and_count
+from coord.workers.jobs.operations.purge import CHUNK_JOBS, must_end_newest_first
 from coord.workers.jobs.operations.tag_cancellation import TagCancellation
 from coord.workers.jobs.operations.tag_selection import is_cursor
 from coord.workers.jobs.queries.descendants import as_report, count_spawned, has_work_to_stop
@@ -412,11 +412,12 @@ async def _plan_cancel(request: Request, id: Id) -> Plan:
 async def cancel_job(request: Request, id: Id, body: CancelJob) -> CancelledJob:
     """Cancel a job, and stop the jobs that it has spawned."""
     console = console_of(request)
-    status = await console.jobs.find(id)
+    job_space = console.jobs.job_space
+    statuses: Sequence[JobStatus] = ()
+    with suppress(UnknownJob):  # a row that still waits in its outbox has no descendants
+        statuses = await find_to_cancel(job_space, [await resolved(job_space, id)])
     cancel = partial(console.jobs.cancel, id, body.reason or f"by {console.user}")
-    state, reach = await cancel_and_count(
-        console.jobs.job_space, [status] if status else [], cancel
-    )
+    state, reach = await cancel_and_count(job_space, statuses, cancel)
     return CancelledJob(state.label, reach.descendants, reach.spared)
 
 
@@ -482,7 +483,7 @@ def _define_bulk_operation(verb: Action) -> Operation:
             return await _rehearse_changes(job_space, action, ids, after)
         if verb != "cancel":
             return await change_jobs(console.jobs, action, ids, after)
-        statuses = statuses or [status async for status in find_readable(job_space, set(ids))]
+        statuses = statuses or await find_to_cancel(job_space, set(ids))
         return await _cancel_and_count(console.jobs, action, statuses, ids, after)
 
     name = f"{verb}_jobs".replace("-", "_")

@@ -60,6 +60,18 @@ async def read_fan_outs(space: Space, family: str, revision: int) -> list[FanOut
     return [decode_fan_out(kv.value) async for page in pages for kv in page.kvs]
 
 
+async def has_joined_unfinished(space: Space, family: str, revision: int = 0) -> bool:
+    """Tell whether a family may share an unfinished member of another one through a unique key."""
+    keys = FamilyKeys(space.places)
+    prefix = keys.joined(family)
+    async for page in Pages(space.client, prefix, limit=PAGE_ENTRIES, revision=revision):
+        prefixes = (keys.entries(kv.key.removeprefix(prefix).decode(), "open") for kv in page.kvs)
+        reads = [ops.get(each, prefix=True, limit=1, revision=revision) for each in prefixes]
+        if any(reply.kvs for reply in await read_each(space.client, reads)):
+            return True
+    return False
+
+
 async def _read_unfinished(
     space: Space, job_ids: Sequence[JobId], revision: int
 ) -> dict[JobId, tuple[State, KeyValue]]:

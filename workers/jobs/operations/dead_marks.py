@@ -10,6 +10,7 @@ from itertools import batched
 from msgspec.structs import replace
 
 from coord.client import ops
+from coord.errors import Misuse
 from coord.protocol.requests import TxnOp, TxnReply
 from coord.workers.jobs.job import encode_job
 from coord.workers.jobs.job_space import JobSpace
@@ -41,7 +42,10 @@ async def mark_dead(job_space: JobSpace, dead: Sequence[JobStatus]) -> int:
     marked_count = 0
     with if_permitted():
         for chunk in (*batched(small, _CHUNK_JOBS, strict=False), *large):
-            marks = [_build_mark_op(job_space, status) for status in chunk]
+            try:
+                marks = [_build_mark_op(job_space, status) for status in chunk]
+            except Misuse:  # a job of the maximum size has no room for the mark
+                continue
             replies = (await send(job_space.client, job_space.places, (), marks)).replies
             marked_count += sum(isinstance(each, TxnReply) and each.succeeded for each in replies)
     return marked_count

@@ -5,7 +5,7 @@ Previews and answers get their counts from here, in Python, the commands, HTTP a
 
 import sys
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from functools import partial
 from itertools import chain, compress
 
@@ -237,19 +237,3 @@ class Descendants:
         """Return the stop of a branch as if it were written after everything else."""
         key = self._keys.stop_of(branch)
         return {key: KeyValue(key, b"", sys.maxsize, sys.maxsize, 1)}
-
-
-async def cancel_and_count[T](
-    job_space: JobSpace,
-    jobs: Sequence[JobStatus],
-    cancel: Callable[[], Awaitable[T]],
-    *,
-    now: bool = False,
-) -> tuple[T, Reach]:
-    """Call `cancel` for some jobs. Count their descendants afterwards, so as not to delay it."""
-    parents = [*filter(find_branch, jobs)]
-    revision = (await job_space.client.txn()).revision if parents else 0
-    result = await cancel()
-    job_ids = {status.id for status in jobs}
-    descendants = Descendants(job_space, parents, now=now)
-    return result, await descendants.count(lambda job: job.id in job_ids, revision, COUNTED_MAX)

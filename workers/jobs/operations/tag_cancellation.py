@@ -25,7 +25,7 @@ from coord.client import ops
 from coord.errors import CoordError
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.families.stops import stop_branches
-from coord.workers.jobs.job import JobId, enqueued_revision
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.operations import cancellation
 from coord.workers.jobs.operations.cancelled_jobs import CancelledJobs
@@ -66,21 +66,14 @@ class TagCancellation:
     is_whole: bool
 
     @staticmethod
-    def of_tag(
-        job_space: JobSpace, tag: str, *, now: bool = False, until_revision: int = 0
-    ) -> TagCancellation:
-        """Select a tag in all queues; with `until_revision`, only the jobs enqueued until then.
+    def of_tag(job_space: JobSpace, tag: str, *, now: bool = False) -> TagCancellation:
+        """Select a tag in all queues.
 
         Raises:
             Misuse: the tag is empty, or not a string.
         """
         check_tag(tag)
-
-        def is_wanted(status: JobStatus) -> bool:
-            return not 0 < until_revision < enqueued_revision(status.id.item.encode())
-
-        selection = TagSelection(job_space, tag, wanted=is_wanted, skips_undos=now)
-        return TagCancellation(selection, is_whole=not until_revision)
+        return TagCancellation(TagSelection(job_space, tag, skips_undos=now), is_whole=True)
 
     @property
     def _job_space(self) -> JobSpace:

@@ -9,7 +9,8 @@ from coord.errors import Refused
 from coord.recipes.progress import Progress
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.families.counts import RunProgress, count_family, count_groups
-from coord.workers.jobs.families.index import Added, ResumeKind
+from coord.workers.jobs.families.index import Added, FamilyKeys, ResumeKind
+from coord.workers.jobs.families.members import has_joined_unfinished
 from coord.workers.jobs.families.membership import branch_of, root_of
 from coord.workers.jobs.families.stops import count_resumable
 from coord.workers.jobs.fields.lineage import Branch
@@ -70,7 +71,12 @@ async def has_work_to_stop(
     with if_permitted():
         first = _list_first_spawns(status, branch)
         counts = await count_family(job_space, branch.family, first, with_children=with_children)
-        return counts is not None and counts.waiting > 0
+        if counts is not None and counts.waiting > 0:
+            return True
+        # A shared job stops only when every family that has asked for it is stopped.
+        stop = FamilyKeys(job_space.places).stop(branch.family)
+        has_joined = await has_joined_unfinished(job_space, branch.family)
+        return has_joined and not (await job_space.client.get(stop)).kvs
     return True
 
 
