@@ -31,7 +31,8 @@ NOT_STORED = (
     "jobs.lifecycle.error_kinds.RetryKinds",
     "jobs.fields.owners.Spawner", "jobs.operations.shared_spawns", "jobs.operations.stop_reach",
     "jobs.waiting_rows", "jobs.operations.row_cancellation", "app.operations.LocalScheduleChange",
-    "app.operations._ScheduleChange",
+    "app.operations._ScheduleChange", "outbox.steps", "outbox.rows.Row",
+    "outbox.rows.OperationRow", "jobs.operations.receipts.Receipt",
     "jobs.queries.error_groups", "pipelines.review", "pipelines.items.comparison",
     # Parts of records, which are only read.
     "doctor.celery_backlogs", "pipelines.repair._PauseSettings",

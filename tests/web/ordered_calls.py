@@ -101,7 +101,7 @@ def run_dying_relays(app, chance):
 
         return run
 
-    for name in "enqueue_rows", "apply_operation", "write_missing_receipts":
+    for name in "enqueue_rows", "apply_operation", "write_missing_receipts", "try_send_together":
         setattr(applying, name, dying_after(getattr(applying, name)))
     signals.send_signal = dying_after(signals.send_signal)  # before the row has its receipt
     for alias in ALIASES:

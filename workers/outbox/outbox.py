@@ -38,7 +38,6 @@ from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.ids import read_row_jobs, wait_for_row_job
 from coord.workers.jobs.store import JobStore
-from coord.workers.outbox.applying import check_operation
 from coord.workers.outbox.connection import TIMEOUT_S, TimedConnection
 from coord.workers.outbox.databases import (
     connector,
@@ -70,6 +69,7 @@ from coord.workers.outbox.rows import (
 from coord.workers.outbox.transactions import Transaction, transaction_of
 lazy from coord.workers.app import operations
 lazy from coord.workers.jobs.waiting_rows import OutboxRead, RowFilter
+lazy from coord.workers.outbox.checking import check_operation
 lazy from coord.workers.outbox.reading import read_waiting_jobs
 lazy from coord.workers.pipelines.spec import Pipeline
 lazy from coord.workers.schedules.schedule import When

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from contextlib import closing
 
-from attrs import evolve
+from msgspec.structs import replace
 
 from coord.workers.app.app import App
 from coord.workers.jobs.calls.new_job import NewJob
@@ -53,7 +53,7 @@ def with_cancelled_jobs(
         return rows
     waiting = decode_selected_rows(connection.execute(table.read(len(row_ids)), row_ids))
     return [
-        evolve(row, cancelled_job=target.new)
+        replace(row, cancelled_job=target.new)
         if isinstance(row, OperationRow) and (target := waiting.get(targets.get(row.id, "")))
         else row
         for row in rows

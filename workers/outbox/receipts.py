@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import TxnOp
+from coord.protocol.requests import Put, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import Pages
@@ -58,6 +58,7 @@ async def enqueue_rows(
     kept_ms: int = ROW_KEPT_MS_MAX,
     full: dict[str, str] | None = None,
     found: set[str] | None = None,
+    expects_receipts: bool = True,
 ) -> dict[str, JobId | str]:
     """Enqueue the rows that have no receipt, in order; return their jobs, or why they have none.
 
@@ -72,14 +73,20 @@ async def enqueue_rows(
         full: the queues that a quota has refused, with the reason. This call adds to it. After a
             batch has failed, the rows of these queues are not tried again.
         found: this call adds the IDs of the rows that already had a receipt.
+        expects_receipts: whether to look for receipts first. This only affects the speed, because
+            the enqueue of a row that has one fails, and they are read then.
 
     Raises:
         CoordError: some may have been enqueued; the call can be repeated.
     """
     full = {} if full is None else full
     found = set() if found is None else found
+    # A row that its writer has just committed rarely has a receipt.
+    reads_first = expects_receipts and not (is_ahead and len(rows) == 1 and not rows[0].keys)
     return await store.job_space.leases.retrying(
-        lambda: _enqueue_missing(store, rows, kept_ms, full, found, is_ahead=is_ahead)
+        lambda: _enqueue_missing(
+            store, rows, kept_ms, full, found, is_ahead=is_ahead, reads_first=reads_first
+        )
     )
 
 
@@ -91,11 +98,11 @@ async def _enqueue_missing(
     found_ids: set[str],
     *,
     is_ahead: bool,
+    reads_first: bool = True,
 ) -> dict[str, JobId | str]:
     """Enqueue the rows without a receipt. If that is rejected, bisect to isolate bad rows."""
     outcomes: dict[str, JobId | str] = {}
-    # A row that its writer has just committed rarely has a receipt. If it has, its guard fails.
-    if not (is_ahead and len(rows) == 1 and not rows[0].keys):
+    if reads_first:
         outcomes |= await read_row_jobs(store.job_space, [row.id for row in rows])
     found_ids.update(outcomes)
     missing = [row for row in rows if row.id not in outcomes]
@@ -153,7 +160,9 @@ async def _enqueue_batch(
     jobs |= {row_id: jobs[last_id] for row_id, last_id in replacement_ids.items()}
     # Superseded and deduplicated rows may not have a receipt yet.
     unique_jobs = {row.id: jobs[row.id] for row in rows if row.new.job.unique}
-    return jobs | await write_missing_receipts(store.job_space, unique_jobs, lease)
+    recorded = await read_row_jobs(store.job_space, [*unique_jobs])
+    unrecorded = {row_id: job for row_id, job in unique_jobs.items() if row_id not in recorded}
+    return jobs | recorded | await write_missing_receipts(store.job_space, unrecorded, lease)
 
 
 def _find_coalesced_rows(rows: Sequence[Row]) -> dict[str, list[Row]]:
@@ -163,7 +172,8 @@ def _find_coalesced_rows(rows: Sequence[Row]) -> dict[str, list[Row]]:
     """
     by_key = defaultdict[str, list[Row]](list)
     for row in rows:
-        by_key[row.new.job.unique].append(row)
+        if row.new.job.unique:
+            by_key[row.new.job.unique].append(row)
     return {
         last.id: earlier
         for *earlier, last in by_key.values()
@@ -243,14 +253,18 @@ async def shorten_receipts(
     store: JobStore, applied: Sequence[tuple[AnyRow, JobId | Applied]], kept_ms: int
 ) -> None:
     """Shorten the receipts of deleted rows to `kept_ms` plus `lookup_ms`; delete their markers."""
-    steps: list[TxnOp] = []
+    receipts_by_ttl = defaultdict[int, list[bytes]](list)
     for row, outcome in applied:
-        extra_ms = lookup_ms(row.new) if isinstance(row, Row) else 0
-        lease = await store.job_space.leases.lease_for(kept_ms + extra_ms)
-        if isinstance(outcome, Applied):
-            steps.append(ops.put(outcome.receipt, lease=lease))
-        else:
-            steps.append(_make_receipt(store, row.id).put(outcome, lease))
+        ttl_ms = kept_ms + (lookup_ms(row.new) if isinstance(row, Row) else 0)
+        receipts_by_ttl[ttl_ms].append(
+            outcome.receipt
+            if isinstance(outcome, Applied)
+            else _make_receipt(store, row.id).at + outcome.encode()
+        )
+    steps: list[TxnOp] = []
+    for ttl_ms, keys in receipts_by_ttl.items():
+        lease = await store.job_space.leases.lease_for(ttl_ms, len(keys))
+        steps += [Put(key, b"", lease) for key in keys]
     # For each unique key: the range of the markers up to its last deleted row.
     obsolete_markers = {
         _build_marker_prefix(store, row): _build_later_marker_range(store, row)[0]
@@ -302,8 +316,9 @@ def _build_guarded_job(
 ) -> NewJob:
     """Return a row's job with its receipts, and guards against enqueuing it twice."""
     new_job = row.new
-    receipts = [_make_receipt(store, covered_row.id).at for covered_row in (row, *earlier)]
-    guards = [Receipt(receipt_key).missing for receipt_key in receipts]
+    covered = [_make_receipt(store, covered_row.id) for covered_row in (row, *earlier)]
+    receipts = [receipt.at for receipt in covered]
+    guards = [receipt.missing for receipt in covered]
     if _can_be_superseded(row):
         start, end = _build_later_marker_range(store, row)
         # This guard fails if a later row was enqueued after `revision`. Markers up to `revision`

@@ -25,12 +25,13 @@ import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import Future, InvalidStateError
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import accumulate
 from typing import Any, Self
 
-from attrs import evolve, frozen
+from attrs import frozen
+from msgspec.structs import replace
 
 from coord.aliases import Duration, to_ms, to_seconds
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
@@ -155,6 +156,10 @@ class Relay:
         """The rows of the last batch that waited for another relay."""
         self._ahead_ids: set[str] = set()
         """The rows of the last batch that had been enqueued before."""
+        self._deleted: list[tuple[AnyRow, JobId | Applied]] = []
+        """The rows of the last batch, if their receipts are not shortened yet."""
+        self._is_in_backlog = False
+        """Whether the last batch was full of rows that nobody had enqueued, as the next may be."""
         self._taken_count = 0
         """How many rows were due for the last batch, up to BATCH_ROWS."""
         self._published_names: set[str] = set()
@@ -179,6 +184,9 @@ class Relay:
             while not self._is_stopping and self._relay_batch():
                 if self._thread is not None:  # a backlog may take long
                     self._report()
+            if self._deleted:
+                with _logging_long_receipts(len(self._deleted)):
+                    self._call_cluster(self._shorten_receipts)
         finally:
             if self._thread is None:
                 self._disconnect()
@@ -373,10 +381,8 @@ class Relay:
             raise
         if jobs:
             self.relayed += len(jobs)
-            try:
-                self._call_cluster(shorten_receipts, jobs, self._receipts_ms)
-            except CoordError as error:
-                log.warning("%d receipts are kept longer than needed: %s", len(jobs), error)
+            self._deleted = jobs
+        self._is_in_backlog = self._taken_count == BATCH_ROWS and not self._ahead_ids
         # If writers enqueue their own rows, nobody waits for the relay. It then saves work by
         # deleting the rows of a whole interval together.
         has_only_deleted = jobs and len(self._ahead_ids) == self._taken_count < BATCH_ROWS
@@ -388,7 +394,27 @@ class Relay:
         """Enqueue the oldest rows and delete them; return their jobs, None without any row."""
         if (rows := self._take(connection, retry_ids)) is None:
             return None
-        return self._settle(connection, rows, self._call_cluster(self._enqueue_known, rows))
+        return self._settle(connection, rows, self._call_cluster(self._enqueue_and_shorten, rows))
+
+    async def _enqueue_and_shorten(self, store: JobStore, rows: list[AnyRow]) -> dict[str, Outcome]:
+        """Enqueue a batch, while the cluster shortens the receipts of the previous one."""
+        shortening = asyncio.create_task(self._shorten_receipts(store))
+        try:
+            outcomes = await self._enqueue_known(store, rows)
+            await shortening
+        finally:
+            shortening.cancel()
+        return outcomes
+
+    async def _shorten_receipts(self, store: JobStore) -> None:
+        """Shorten the receipts of the rows that were deleted last. A failure is only logged."""
+        deleted = self._deleted
+        self._deleted = []
+        if deleted:
+            with _logging_long_receipts(len(deleted)):
+                await store.job_space.leases.retrying(
+                    lambda: shorten_receipts(store, deleted, self._receipts_ms)
+                )
 
     async def _enqueue_known(self, store: JobStore, rows: list[AnyRow]) -> dict[str, Outcome]:
         """Like `apply_rows`, but reject the rows whose function no application of the space has.
@@ -407,7 +433,9 @@ class Relay:
             if name in unknown_names
         }
         self._ahead_ids = set()
-        return await apply_rows(store, rows, rejected, self._ahead_ids)
+        return await apply_rows(
+            store, rows, rejected, self._ahead_ids, expects_receipts=not self._is_in_backlog
+        )
 
     def _take(
         self, connection: TimedConnection, retry_ids: Sequence[str] = ()
@@ -423,20 +451,13 @@ class Relay:
         # Make the rows due in this transaction, or another relay could postpone them again.
         if retry_ids:
             connection.execute_all(partial(table.postpone, ids=retry_ids, retry_us=0))
-        sizes = self._lock_oldest_rows(connection, dialect, now_us)
-        self._taken_count = len(sizes)
-        # Take rows until they add up to BATCH_BYTES, but always at least one.
-        offsets = accumulate((size for _, size in sizes), initial=0)
-        ids = [
-            row_id
-            for (row_id, _), offset in zip(sizes, offsets, strict=False)
-            if offset < BATCH_BYTES
-        ]
-        if not ids or self._is_paused_for_kit:  # a kit may have been entered meanwhile
+        locked_rows = self._lock_oldest_rows(connection, dialect, now_us)
+        self._taken_count = len(locked_rows)
+        if not locked_rows or self._is_paused_for_kit:  # a kit may have been entered meanwhile
             return None
         rows = []
         invalid = {}
-        for row_id, time_us, text in connection.execute(table.read(len(ids)), ids):
+        for row_id, time_us, text in self._read_texts(connection, locked_rows):
             row_or_reason = self._decode_and_check(row_id, time_us, text)
             if not isinstance(row_or_reason, str):
                 rows.append(row_or_reason)
@@ -452,8 +473,27 @@ class Relay:
     def _lock_oldest_rows(
         self, connection: TimedConnection, dialect: str, now_us: int
     ) -> list[Any]:
-        """Lock the rows for a batch, and return the id and the size of each."""
+        """Lock the rows for a batch, and return them as `Table.take` selects them."""
         return connection.execute(self._table.take(dialect, BATCH_ROWS), [now_us, self._space])
+
+    def _read_texts(
+        self, connection: TimedConnection, locked_rows: list[Any]
+    ) -> list[tuple[str, int, str]]:
+        """Return the ID, time and text of rows until they add up to BATCH_BYTES; at least one."""
+        offsets = accumulate((size for _, _, size, _ in locked_rows), initial=0)
+        fitting = [
+            row for row, offset in zip(locked_rows, offsets, strict=False) if offset < BATCH_BYTES
+        ]
+        large_ids = [row_id for row_id, _, _, text in fitting if text is None]
+        large_rows = (
+            connection.execute(self._table.read(len(large_ids)), large_ids) if large_ids else []
+        )
+        large_texts = {row_id: text for row_id, _, text in large_rows}
+        return [
+            (row_id, time_us, large_texts.get(row_id, text))
+            for row_id, time_us, _, text in fitting
+            if text is not None or row_id in large_texts  # on SQLite, a relay may have deleted it
+        ]
 
     def _settle(
         self, connection: TimedConnection, rows: list[AnyRow], outcomes: dict[str, Outcome]
@@ -486,6 +526,8 @@ class Relay:
         """
         previously_contended = self._contended_ids
         self._contended_ids = set()
+        if not self._has_predecessors(connection, rows):
+            return rows
         predecessors = self._read_predecessors(connection, rows)
         soon_us = now_us + int(STUCK_S * 1e6)
         unblocked = []
@@ -515,6 +557,16 @@ class Relay:
             connection.execute_all(partial(self._table.postpone, ids=ids, retry_us=retry_us))
         return unblocked
 
+    def _has_predecessors(self, connection: TimedConnection, rows: list[AnyRow]) -> bool:
+        """Tell whether any earlier row is outside a batch. Usually, none is."""
+        if not rows:
+            return False
+        query = self._table.older(len(rows) + 1)
+        older_ids = {
+            row_id for (row_id,) in connection.execute(query, [rows[-1].time_us, self._space])
+        }
+        return not older_ids <= {row.id for row in rows}
+
     def _read_predecessors(
         self, connection: TimedConnection, rows: list[AnyRow]
     ) -> defaultdict[str, dict[int, int]]:
@@ -525,7 +577,7 @@ class Relay:
         found = []
         table = self._table
         ids = [row.id for row in rows]
-        values = [rows[-1].time_us, self._space, *ids] if rows else []
+        values = [rows[-1].time_us, self._space, *ids]
         if any(row.keys for row in rows):
             for keys, time_us, retry_us in connection.execute(table.predecessors(len(ids)), values):
                 found += [(key, retry_us, time_us) for key in split_keys(keys)]
@@ -562,7 +614,7 @@ class Relay:
         if self._app.outbox_queues is not None and not self._app._find(new_job.job.name):
             return _UNKNOWN_FUNCTION.format(new_job.job.name)
         return (
-            row if new_job is written else evolve(row, new=new_job, written_keys=keys_of(written))
+            row if new_job is written else replace(row, new=new_job, written_keys=keys_of(written))
         )
 
     def _scan(self) -> Iterator[tuple[AnyRow, str]]:
@@ -614,3 +666,11 @@ class Relay:
         self._connection = None
         if connection is not None:
             connection.close()
+
+
+@contextmanager
+def _logging_long_receipts(count: int) -> Iterator[None]:
+    try:
+        yield
+    except CoordError as error:
+        log.warning("%d receipts are kept longer than needed: %s", count, error)

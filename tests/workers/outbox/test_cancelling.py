@@ -7,7 +7,7 @@ import pytest
 
 from coord import Refused
 from coord.workers import App, Encryption, Flow, Kit, Outbox, Relay, State, Unique, UnknownJob
-from coord.workers.jobs.operations import row_cancellation
+from coord.workers.jobs.operations import row_cancellation, signals
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.applying import apply_rows
 from coord.workers.outbox.rows import decode_selected_rows
@@ -141,3 +141,19 @@ def test_a_cancellation_is_not_written_while_an_older_relay_runs(shop):
     with pytest.raises(Refused, match="needs format level 10"):
         shop.outbox.cancel(shop.db, "0" * 32)
     assert shop.rows() == []
+
+
+def test_a_row_that_is_cancelled_while_a_relay_applies_it_starts_no_function(shop, monkeypatch):
+    shop.outbox.signal(shop.db, shop.digest.call("acme"), "note", "hello")
+    shop.db.commit()
+    signal_or_start = signals.signal_or_start
+
+    async def cancel_first(job_space, *arguments):
+        await row_cancellation.cancel_tagged_rows(job_space, "customer:acme", "")
+        return await signal_or_start(job_space, *arguments)
+
+    monkeypatch.setattr(signals, "signal_or_start", cancel_first)
+    monkeypatch.setattr(signals, "TRIES_MAX", 2)
+    assert Relay(shop.outbox).run_once() == 1
+    shop.kit.run()
+    assert shop.sent == []

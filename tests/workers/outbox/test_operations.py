@@ -28,7 +28,7 @@ from coord.workers import (
 )
 from coord.workers.app import operations
 from coord.workers.doctor.relays import RelayReport
-from coord.workers.outbox import applying
+from coord.workers.outbox import checking
 from coord.workers.outbox import relay as relay_module
 from coord.workers.outbox.rows import decode_any_row, encode_operation, encode_row
 
@@ -147,8 +147,8 @@ def test_each_operation_is_applied_once_although_the_relay_fails_in_between(shop
         shop.outbox.schedule(shop.db, "sync", line, shop.load.call(1))
     apply_rows = relay_module.apply_rows
 
-    async def losing_the_answer(*given):
-        await apply_rows(*given)
+    async def losing_the_answer(*given, **options):
+        await apply_rows(*given, **options)
         raise MaybeDone("no answer")
 
     with monkeypatch.context() as patch:
@@ -181,7 +181,7 @@ def test_an_invalid_call_is_refused_while_the_cluster_is_down(shop, monkeypatch)
     async def down(*_):
         raise Unavailable("down")
 
-    monkeypatch.setattr(applying, "rehearse", down)
+    monkeypatch.setattr(checking, "rehearse", down)
     for line in "every day", "0 0 30 2 *":
         with pytest.raises(Misuse):
             shop.outbox.schedule(shop.db, "sync", line, shop.report)

@@ -83,8 +83,8 @@ def test_a_row_is_enqueued_once_although_the_relay_fails_in_between(kit, db, url
     db.commit()
     apply_rows = relay_module.apply_rows
 
-    async def losing_the_answer(*given):
-        await apply_rows(*given)
+    async def losing_the_answer(*given, **options):
+        await apply_rows(*given, **options)
         raise MaybeDone("no answer")
 
     with monkeypatch.context() as patch:

@@ -46,8 +46,7 @@ def digest(data: bytes) -> bytes:
     return hashlib.sha256(data).hexdigest()[:32].encode()
 
 
-@frozen
-class Receipt:
+class Receipt(msgspec.Struct, frozen=True, gc=False):
     """The key that records which job a request created or reached.
 
     If `at` ends with "/", the job's id is appended to it. Otherwise the id is the value of `at`.

@@ -16,6 +16,7 @@ from itertools import batched, compress
 
 import msgspec
 
+from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import only
@@ -129,7 +130,7 @@ async def _reserve_revision(job_space: JobSpace, queue: str) -> int:
     """Return a revision at which no job was enqueued, so that IDs can be made from it."""
     scratch = job_space.places.outbox + f"reserved/{queue}:".encode()
     revision = (await job_space.client.put(scratch)).revision
-    await job_space.client.delete(scratch)
+    await job_space.client.txn(success=[ops.delete(scratch)])
     return revision
 
 
@@ -187,7 +188,7 @@ async def _list_undeclared(job_space: JobSpace, known: Sequence[OutboxRead]) -> 
     """Return the outboxes that only the reports of their relays tell of."""
     prefix = job_space.places.relay_reports
     with if_permitted():
-        reports = await job_space.client.get(prefix, prefix=True, keys_only=True)
+        reports = await job_space.client.get(prefix, prefix=True)
         names = (kv.key.removeprefix(prefix).decode(errors="replace") for kv in reports.kvs)
         return [
             OutboxRead(name, failure=_NOT_DECLARED)

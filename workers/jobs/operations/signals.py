@@ -122,7 +122,7 @@ async def send_signal(
         try:
             with if_permitted():  # a signaller cannot read jobs
                 status = await find_moved(job_space, job_id)
-                guards = await _require_can_receive(job_space, status)
+                guards = await require_can_receive(job_space, status)
                 job_id = status.id
         except UnknownJob, SignalRefused:
             if await _find_earlier_recipient(job_space, delivery):
@@ -167,8 +167,13 @@ async def signal_or_start(
     name: str,
     signal: SentSignal,
     idempotency_key: str | None,
+    *guards: Compare,
 ) -> JobId:
-    """Signal the holder of the new job's unique key, or else enqueue and signal the job."""
+    """Signal the holder of the new job's unique key, or else enqueue and signal the job.
+
+    Raises:
+        Contended: one of the `guards` does not hold, or other changes kept interfering.
+    """
     check_findable(new_job)
     enqueuing(job_space, new_job)  # an invalid job is refused even if it is not needed this time
     receipt = _make_receipt(
@@ -190,7 +195,7 @@ async def signal_or_start(
         # If a job finishes with unread signals meanwhile, this signal must not overtake them.
         in_order = unchanged_since(forwards_prefix, entries.revision)
         try:
-            if job_id := await _try_deliver(job_space, new_job, delivery, in_order):
+            if job_id := await _try_deliver(job_space, new_job, delivery, in_order, *guards):
                 return job_id
         except SignalRefused:
             if not await _find_earlier_recipient(job_space, delivery):
@@ -285,7 +290,7 @@ async def _try_deliver(
         delivery = evolve(delivery, signal=replace(delivery.signal, start=start))
         permit_start = ops.put(_start_key(job_space, status.id, new_job))
         job_id = status.id
-        txn = PendingTxn(await _require_can_receive(job_space, status), (permit_start,))
+        txn = PendingTxn(await require_can_receive(job_space, status), (permit_start,))
         if unique_entry is not None and not await add_owner(
             job_space, new_job.job, unique_entry, status.id
         ):
@@ -318,8 +323,10 @@ async def _prepare_start(job_space: JobSpace, new_job: NewJob) -> tuple[JobId, P
     return job_id, enqueuing(job_space, limited(new_job) if only(reply.replies[0]) else new_job)
 
 
-async def _require_can_receive(job_space: JobSpace, status: JobStatus) -> tuple[Compare, ...]:
-    """Return the conditions that a job can still consume a signal.
+async def require_can_receive(
+    job_space: JobSpace, status: JobStatus, count: int = 1
+) -> tuple[Compare, ...]:
+    """Return the conditions that a job can still consume `count` more signals.
 
     Raises:
         SignalRefused: it cannot.
@@ -327,7 +334,8 @@ async def _require_can_receive(job_space: JobSpace, status: JobStatus) -> tuple[
     if status.state in ENDED and status.state is not State.DEAD:
         raise SignalRefused(f"job {status.id} has ended: it is {status.state.value}")
     signals = FlowKeys(job_space.places, status.id).signals
-    if (await job_space.client.get(signals, prefix=True, count_only=True)).count >= SIGNALS_MAX:
+    unread_count = (await job_space.client.get(signals, prefix=True, count_only=True)).count
+    if unread_count + count > SIGNALS_MAX:
         raise SignalRefused(
             f"job {status.id} already has the maximum of {SIGNALS_MAX} unread signals"
         )
@@ -343,9 +351,24 @@ async def _store_signal(
     job_space: JobSpace, job_id: JobId, delivery: _Delivery, txn: PendingTxn
 ) -> bool:
     """Commit a signal and its receipt together with `txn`; return whether that succeeded."""
+    own = await _build_delivery_txn(job_space, job_id, delivery)
+    return await take(job_space, PendingTxn((*txn.compare, *own.compare), (*txn.ops, *own.ops)))
+
+
+async def build_signal_txn(
+    job_space: JobSpace, job_id: JobId, name: str, signal: SentSignal, idempotency_key: str
+) -> PendingTxn:
+    """Build the transaction of `send_signal`. The caller must add `require_can_receive`."""
+    receipt = _make_receipt(job_space, job_id, name, idempotency_key)
+    return await _build_delivery_txn(job_space, job_id, _Delivery(name, signal, receipt))
+
+
+async def _build_delivery_txn(
+    job_space: JobSpace, job_id: JobId, delivery: _Delivery
+) -> PendingTxn:
     signal = delivery.signal
-    compare: list[Compare] = [*txn.compare]
-    operations: list[TxnOp] = [*txn.ops]
+    compare: list[Compare] = []
+    operations: list[TxnOp] = []
     if delivery.source:
         # Several programs may forward the same signal; only the one that deletes it succeeds.
         compare.append(ops.exists(delivery.source))
@@ -359,7 +382,7 @@ async def _store_signal(
         lease = await job_space.leases.lease_for(RECEIPT_TTL_MS)
         compare.append(delivery.receipt.missing)
         operations.append(delivery.receipt.put(job_id, lease))
-    return await take(job_space, PendingTxn(tuple(compare), tuple(operations)))
+    return PendingTxn(tuple(compare), tuple(operations))
 
 
 def _make_receipt(
