@@ -33,11 +33,12 @@ def find_zone(name: str) -> ZoneInfo:
 
 def zone_name(typed: str) -> str:
     """Return the name of a zone as the database spells it; an unknown one stays as it is."""
-    return _zone_names().get(typed.strip().lower(), typed)
+    return zone_names().get(typed.strip().lower(), typed)
 
 
 @lru_cache(maxsize=1)
-def _zone_names() -> dict[str, str]:
+def zone_names() -> dict[str, str]:
+    """Return the names of all zones, by their spelling in lower case."""
     names = files("tzdata").joinpath("zones").read_text(encoding="ascii").split()
     return {name.lower(): name for name in names}
 

@@ -26,6 +26,8 @@ from coord.workers.schedules.sheets.matching import LayoutChoice
 from coord.workers.schedules.sheets.overwritten_edits import Importer
 from coord.workers.schedules.sheets.ownership import AbsentRow
 from coord.workers.schedules.sheets.recognition import RecognizedFile, recognize_file
+from coord.workers.schedules.sheets.row_names import RowPair
+from coord.workers.schedules.sheets.schedule_labels import is_derived_name
 
 Stage = Literal["checking", "saving"]
 
@@ -58,8 +60,12 @@ class Import(Checked, frozen=True):
 
     `source` names the sheet, and stays the same for all versions of the file. `remove` lists the
     schedules to remove, from `absent` of a preview. `partial` replaces both for an export of some
-    schedules: its rows stay in their sheets, and no row counts as deleted. With `moves`, a new row
-    of a sheet without names takes over the schedule of a deleted row that has the same message.
+    schedules: its rows stay in their sheets, and no row counts as deleted.
+
+    A changed row without a name may be an existing push; see `pairs` of a preview. It is invalid
+    until `moves` accepts the proposed pairs (true) or makes all such rows new (false), or until
+    `pairs` names its push by row number, or "" for a new one. `resume` lists the schedules whose
+    pauses end, and `everybody` the half-sent pushes that go to all recipients again.
 
     `job` is the function of new rows that name none. `columns` says which column each of the
     file's own headings stands for; "" ignores it. `name_from` lists the headings that identify a
@@ -82,7 +88,10 @@ class Import(Checked, frozen=True):
     remove: tuple[Name, ...] = ()
     partial: bool = False
     saved_unix_ms: int | None = None
-    moves: bool = False
+    moves: bool | None = None
+    pairs: dict[int, str] = {}  # noqa: RUF012  # msgspec copies it
+    resume: tuple[Name, ...] = ()
+    everybody: tuple[Name, ...] = ()
 
 
 class ChosenFile(Body, frozen=True):
@@ -123,7 +132,8 @@ class ChangePreview(msgspec.Struct):
     `absent` lists the schedules whose rows have been deleted from the sheet. `starting`, `stopping`
     and `continuing` tell which schedules will start, stop and keep sending. `other_sources` are
     the sheets of which the file may be a renamed copy. `encoding` is that of a CSV file.
-    `moved` names the schedules that a new row takes over.
+    `pairs` has the changed rows without names that may be an existing push, and `moved` names the
+    pushes that they take over. `skipped` counts the rows that have no future runs.
     """
 
     changes: tuple[RowChange, ...]
@@ -141,6 +151,8 @@ class ChangePreview(msgspec.Struct):
     other_sources: tuple[str, ...]
     encoding: str
     moved: tuple[str, ...]
+    pairs: tuple[RowPair, ...]
+    skipped: int
 
 
 class AppliedChanges(msgspec.Struct):
@@ -283,6 +295,9 @@ async def _read_changes(request: Request, body: Import | EditOfMany) -> ChangePl
             source=body.source,
             remove=body.remove,
             moves=body.moves,
+            pairs=body.pairs,
+            resume=body.resume,
+            everybody=body.everybody,
             partial=body.partial,
             by=console_of(request).user,
             next_period=next_period,
@@ -309,6 +324,8 @@ def _to_preview(plan: ChangePlan) -> ChangePreview:
         other_sources=plan.other_sources,
         encoding=plan.encoding,
         moved=plan.moved,
+        pairs=plan.pairs,
+        skipped=plan.skipped,
     )
 
 
@@ -334,7 +351,14 @@ async def _apply(request: Request, body: Checked, plan: ChangePlan) -> AppliedCh
             _stop_paused_runs=body.stop_paused_runs,
         )
     created = sum(change.is_new for change in plan.changes)
-    warnings = (*plan.warnings, *result.warnings)
+    # People know a push by its title, and not by a name that was derived from its row.
+    rows: list[AbsentRow | RowChange] = [*plan.absent, *plan.changes]
+    titles = {row.name: row.title for row in rows if is_derived_name(row.name)}
+    parts = (warning.partition(": ") for warning in result.warnings)
+    warnings = (
+        *plan.warnings,
+        *(titles.get(name, name) + colon + text for name, colon, text in parts),
+    )
     return AppliedChanges(
         action=result.id,
         created=created,

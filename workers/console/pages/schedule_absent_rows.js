@@ -27,25 +27,6 @@ export function sendingSummary({ starting, stopping, continuing, absent, changes
   );
 }
 
-/** The proposal to move the schedules whose messages are now in other rows. */
-export function moveChoice({ plan, body }, revise) {
-  const { moved } = plan.details;
-  if (body.moves && !moved.length) return null;
-  const onchange = ({ target }) => revise({ moves: target.checked });
-  return h(
-    "div",
-    { class: "notice", id: "moves", "data-key": "moves" },
-    body.moves &&
-      h("p", null, `${plural(moved.length, "new row has", "new rows have")} the message of a row that is gone.`),
-    h(
-      "label",
-      { class: "choice" },
-      h("input", { type: "checkbox", name: "moves", checked: body.moves, onchange }),
-      "Move the existing push, so that its message is not sent twice",
-    ),
-  );
-}
-
 /** The sheet's schedules without a row. `revise(changes)` loads the preview of a changed request. */
 export function absentRows({ plan, body: { source, remove = [] }, rowsShown }, revise) {
   const { absent } = plan.details;

@@ -70,10 +70,6 @@ export function layoutQuestion(layout, functions, chosen, choose, disabled) {
       isOpen && h("button", { type: "button", disabled, onclick: ignoreRest }, "Ignore the other columns"),
     ),
     table("Columns of the file", columns, layout.file_columns, ({ heading }) => heading),
-    h(
-      "p",
-      { class: "quiet" },
-      "The sheet remembers these choices. If the identifying cells of a row change, it is recognized by its message.",
-    ),
+    h("p", { class: "quiet" }, "The sheet remembers these choices. A column of names always identifies the rows."),
   );
 }

@@ -4,10 +4,11 @@ import { get, post, withoutEffect } from "./api.js";
 import { badge, beforeAndAfter, emptyText, errorText, link, notify, progressText, table } from "./components.js";
 import { wallTime } from "./dates.js";
 import { formValues, h } from "./dom.js";
-import { formatBytes, formatNumber, formatTime, plural, zone } from "./format.js";
-import { absentRows, moveChoice, sendingSummary } from "./schedule_absent_rows.js";
+import { chosenName, formatBytes, formatNumber, formatTime, plural, zone } from "./format.js";
+import { absentRows, sendingSummary } from "./schedule_absent_rows.js";
 import { choice } from "./schedule_parts.js";
 import { occurrenceList } from "./schedule_questions.js";
+import { rowPairs } from "./schedule_row_pairs.js";
 import { relatedSheets, sheetQuestion, suggestedSheet } from "./schedule_sheet_choice.js";
 import { columnLabel, layoutFields, layoutQuestion } from "./schedule_sheet_layout.js";
 import { undoOfferButton } from "./schedule_undo.js";
@@ -29,6 +30,7 @@ const ENCODINGS = {
 };
 const STALE = "Something has changed, and nothing was done. Check the new preview before you apply it.";
 const DATE_ORDERS = { "": "Detect automatically", dmy: "day/month/year", mdy: "month/day/year" };
+const ROW_OPTIONS = { resume: "Resume it", everybody: "Send it to everybody again" };
 const COLUMNS = ["time", "days", "date", "zone", "title", "first_day", "last_day", "text"];
 
 /** The import or edit on the page: {kind, body, file, reading, answers, rowsShown} and one of progress, error, plan and result. */
@@ -237,7 +239,8 @@ async function preview(kind, bodyOf, draw) {
     }
     work.plan = await send(work, "preview=true", draw);
     // As in the edit of one schedule, nothing is sent twice unless one clears the box.
-    if (current === work && !("next_period" in work.body) && work.plan.details?.changes.some((each) => each.repeats))
+    const repeats = work.plan.details?.changes.some((each) => each.repeats);
+    if (current === work && !("next_period" in work.body) && repeats)
       return preview(kind, async () => ({ ...work.body, next_period: true }), draw);
   } catch (error) {
     work.progress = null;
@@ -328,8 +331,10 @@ const countRemoved = (work) => work.plan.details.absent.filter((row) => row.is_r
 function previewOf(work, draw) {
   const {
     changes,
-    bad_rows: bad,
+    bad_rows: refused,
     unchanged,
+    skipped,
+    pairs,
     warnings,
     conflicts,
     to_record: toRecord,
@@ -337,6 +342,8 @@ function previewOf(work, draw) {
     encoding,
     moved,
   } = work.plan.details;
+  const ambiguous = new Set(pairs.filter(({ name }) => name === null).map(({ row }) => row));
+  const bad = refused.filter(({ row }) => !ambiguous.has(row));
   const removed = countRemoved(work);
   const hasChanges = changes.length + removed > 0;
   const revise = (revised) => preview("import", async () => ({ ...work.body, ...revised }), draw);
@@ -350,23 +357,29 @@ function previewOf(work, draw) {
   const badColumns = [
     ...rowColumn,
     ["schedule", (each) => h("bdi", null, each.label)],
-    ["error", (each) => each.error, "bad"],
+    ["error", (each) => [each.error, each.option && settleButton(each, work, draw)], "bad"],
   ];
-  const warned = changes.toSorted((a, b) => b.warnings.length - a.warnings.length);
+  const warningCount = (change) => change.warnings.length + Number(change.stays_paused);
+  const warned = changes.toSorted((a, b) => warningCount(b) - warningCount(a));
   const shown = (bad.length ? bad : warned).slice(0, work.rowsShown);
-  const hidden = (bad.length || Math.max(changes.length, absent.length)) - work.rowsShown;
+  const hidden = (bad.length || Math.max(changes.length, absent.length, pairs.length)) - work.rowsShown;
+  const more =
+    hidden > 0 && h("button", { type: "button", onclick: showMore }, `Show more (${formatNumber(hidden)} remaining)`);
+  if (ambiguous.size && !bad.length)
+    return [h("h2", null, "Nothing is changed until you have chosen"), rowPairs(work, revise), more];
+  const rest = `${formatNumber(unchanged)} unchanged${skipped ? `, ${formatNumber(skipped)} skipped` : ""}`;
   const key = (each) => `${each.row} ${each.name}`;
   return [
     work.kind === "import" &&
       !bad.length && [
         sendingSummary(work.plan.details),
-        moveChoice(work, revise),
+        rowPairs(work, revise),
         absentRows(work, revise),
         !work.body.partial && relatedSheets(work.file, work.body.source),
       ],
     bad.length
       ? h("h2", { class: "bad" }, `${plural(bad.length, "invalid row")}; nothing is changed until all are fixed`)
-      : h("h2", null, hasChanges ? `${counts}, ${formatNumber(unchanged)} unchanged` : "Nothing would change"),
+      : h("h2", null, hasChanges ? `${counts}, ${rest}` : "Nothing would change"),
     encoding && h("p", { class: "quiet" }, `Read as ${encoding}. If letters look wrong, choose another encoding.`),
     warningsOf(warnings.slice(conflicts.length)),
     !bad.length && conflictChoices(work, draw),
@@ -385,11 +398,11 @@ function previewOf(work, draw) {
       changes.length > 0 &&
       table(
         "Changes (rows with warnings first)",
-        [...rowColumn, ...changeColumns(new Set(moved), Boolean(work.body.name_from))],
+        [...rowColumn, ...changeColumns(new Set(moved), work, revise)],
         shown,
         key,
       ),
-    hidden > 0 && h("button", { type: "button", onclick: showMore }, `Show more (${formatNumber(hidden)} remaining)`),
+    more,
   ];
 }
 
@@ -451,30 +464,66 @@ function conflictChoices(work, draw) {
   ];
 }
 
+/** Returns the change of a request that turns one of the ROW_OPTIONS on or off for a row. */
+function withRowOption({ body }, option, name, isOn) {
+  const others = (body[option] ?? []).filter((other) => other !== name);
+  return { [option]: isOn ? [...others, name] : others };
+}
+
+/** The choice that makes an invalid row valid. An edit of many has only one choice for all rows. */
+function settleButton({ name, option }, work, draw) {
+  const isImport = work.kind === "import";
+  if (!isImport && option !== "everybody") return null;
+  const revised = isImport ? withRowOption(work, option, name, true) : { next_period: false };
+  const onclick = () => preview(work.kind, async () => ({ ...work.body, ...revised }), draw);
+  const label = isImport ? ROW_OPTIONS[option] : "Send all selected pushes to everybody again";
+  return h("p", null, h("button", { type: "button", onclick }, label));
+}
+
+/** The checkboxes of an imported row that is paused or half-sent. */
+function rowOptions({ name, stays_paused: staysPaused, sends_to: sendsTo }, work, revise) {
+  const box = (option, isOffered) => {
+    const checked = Boolean(work.body[option]?.includes(name));
+    if (work.kind !== "import" || !(isOffered || checked)) return null;
+    const onchange = ({ target }) => revise(withRowOption(work, option, name, target.checked));
+    const input = h("input", { type: "checkbox", name: option, checked, onchange });
+    return h("label", { class: "choice" }, input, ROW_OPTIONS[option]);
+  };
+  return [
+    staysPaused && h("p", { class: "bad" }, "It stays paused, and sends nothing."),
+    box("resume", staysPaused),
+    box("everybody", sendsTo === "rest"),
+  ];
+}
+
 /** @returns {any[][]} */
-const changeColumns = (moved, isDerived) => [
+const changeColumns = (moved, work, revise) => [
   [
     "schedule",
     ({ name, title, is_new: isNew }) => [
       h("bdi", null, title),
       " ",
       isNew && badge("new"),
-      moved.has(name) && badge("moved"),
-      !isDerived && title !== name && h("small", null, name),
+      moved.has(name) && badge("existing"),
+      title !== name && chosenName({ name, title }) && h("small", null, name),
     ],
   ],
   [
     "changes",
-    ({ cells, text, is_new: isNew, warnings, occurrences }) => [
-      isNew ? newRowCells(cells, text) : cellChanges(cells),
-      occurrenceList(occurrences, warnings),
-      warningsOf(warnings, "bad"),
+    (change) => [
+      change.is_new ? newRowCells(change.cells, change.text) : cellChanges(change.cells),
+      occurrenceList(change.occurrences, change.warnings),
+      warningsOf(change.warnings, "bad"),
+      rowOptions(change, work, revise),
     ],
     "cells",
   ],
   ["next run", (each) => formatTime(each.next_unix_ms) || "none"],
 ];
 
+/** A half-sent push of an import has its own checkbox. */
+const isKeptFromRepeating = ({ sends_to: sendsTo, occurrences }) =>
+  !sendsTo && occurrences.some(({ effect }) => effect === "not_repeated");
 const isPause = ({ column, after }) => column === "paused" && after !== "";
 
 function applyForm(work, draw) {
@@ -508,6 +557,7 @@ function applyForm(work, draw) {
       h("p", null, `The earliest upcoming run is ${formatTime(Math.min(...upcoming))} in ${zone}.`),
     [...effects, ...notes].map((sentence) => h("p", null, sentence)),
     "next_period" in work.body &&
+      (work.kind === "edit" || !work.body.next_period || changes.some(isKeptFromRepeating)) &&
       h(
         "label",
         { class: "choice" },

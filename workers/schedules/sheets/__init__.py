@@ -8,12 +8,13 @@ times       the columns for the scheduled times of a schedule (no I/O)
 rows        converts a schedule to a row, and applies a row to a schedule (no I/O)
 headings    finds the column that a heading stands for (no I/O)
 matching    applies a sheet's layout to a table, and names its rows (no I/O)
-moved_rows  finds the schedule of a row whose identifying cells have changed (no I/O)
-row_names   reads what `moved_rows` needs, and names the rows of a sheet without names
+heading_zones  reads the time zone in a heading (no I/O)
+row_pairs   pairs the rows of a sheet without names with its pushes (no I/O)
+row_names   reads what `row_pairs` needs, and finds the schedule of each row
 repeated_messages  warns about new rows whose message another schedule sends too (no I/O)
 schedule_labels  what to call a schedule whose name was derived from its row (no I/O)
 expected_values  says in plain words what a cell must contain (no I/O)
-overdue_pushes  finds the single pushes that wait for a worker
+pending_pushes  finds the pushes that are upcoming, overdue or half-sent
 form_columns  reads the fields of the form that are not settings themselves (no I/O)
 rule_warnings  warns about rules that rarely do what is expected (no I/O)
 ownership   finds the schedules whose rows have been deleted from a sheet, and its layout

@@ -21,13 +21,14 @@ from coord.workers.schedules.bulk_actions.action_work import Progress
 from coord.workers.schedules.bulk_actions.actions import Actions
 from coord.workers.schedules.edits.editable import find_editable_names
 from coord.workers.schedules.edits.edits import Change, EditContext, NeverDue, there
+from coord.workers.schedules.edits.repeated_sends import UnknownRecipients
 from coord.workers.schedules.message import has_secret, text_of
 from coord.workers.schedules.occurrences.pairing import UPCOMING_SLOTS
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
-from coord.workers.schedules.pauses.gaps import with_gaps
-from coord.workers.schedules.pauses.stops import has_same_settings
-from coord.workers.schedules.schedule import Schedule, SheetLayout
-from coord.workers.schedules.sheets.cells import DateOrder
+from coord.workers.schedules.pauses.gaps import paused_until, skipped_due_times, with_gaps
+from coord.workers.schedules.pauses.stops import has_same_settings, is_paused
+from coord.workers.schedules.schedule import Once, Schedule, SheetLayout
+from coord.workers.schedules.sheets.cells import DateOrder, may_need_date_order
 from coord.workers.schedules.sheets.csv_file import (
     Table,
     cell_text,
@@ -38,6 +39,7 @@ from coord.workers.schedules.sheets.csv_file import (
 from coord.workers.schedules.sheets.excluded_days import EXCLUDE, exclude_cell, shared_days
 from coord.workers.schedules.sheets.exported_rows import Origin
 from coord.workers.schedules.sheets.form_columns import resolve_form_columns
+from coord.workers.schedules.sheets.heading_zones import choose_zone
 from coord.workers.schedules.sheets.headings import (
     column_of,
     find_parameters,
@@ -45,7 +47,6 @@ from coord.workers.schedules.sheets.headings import (
 )
 from coord.workers.schedules.sheets.imported_rows import Choice
 from coord.workers.schedules.sheets.matching import LayoutChoice, MatchedTable
-from coord.workers.schedules.sheets.overdue_pushes import OVERDUE, read_overdue_times
 from coord.workers.schedules.sheets.overwritten_edits import Importer
 from coord.workers.schedules.sheets.ownership import (
     NO_SHEET,
@@ -55,9 +56,10 @@ from coord.workers.schedules.sheets.ownership import (
     read_sheet_records,
     rename_warnings,
 )
+from coord.workers.schedules.sheets.pending_pushes import OVERDUE, read_overdue_times
 from coord.workers.schedules.sheets.repeated_messages import find_repeated_messages
 from coord.workers.schedules.sheets.row_import import RowImporter, RowResult
-from coord.workers.schedules.sheets.row_names import RowNamer, RowNames
+from coord.workers.schedules.sheets.row_names import FileRow, RowNamer, RowNames, RowPair
 from coord.workers.schedules.sheets.rows import (
     ARGS,
     REVISION,
@@ -83,6 +85,8 @@ _EMPTY_REVISION = (
 _LOST_CHARACTERS = (
     "?? may stand for characters that were lost in saving; save the file as CSV UTF-8"
 )
+_SKIP_ENDS = "it was skipped, but is sent on its new date unless you skip it again"
+_DATE_ORDERS = {"dmy": "day/month/year", "mdy": "month/day/year"}
 
 
 @frozen
@@ -108,6 +112,8 @@ class RowChange:
         repeats: whether an occurrence that has run would run again; see `next_period`.
         occurrences: the first few occurrences that its new times would affect.
         text: its message after the change.
+        stays_paused: whether it is paused both before and after; see `resume` of `plan_import`.
+        sends_to: who gets a half-sent push at its new time; "" for any other change.
     """
 
     row: int
@@ -120,19 +126,23 @@ class RowChange:
     repeats: bool
     occurrences: tuple[OccurrenceChange, ...] = ()
     text: str = ""
+    stays_paused: bool = False
+    sends_to: Literal["", "rest", "everybody"] = ""
 
 
 @frozen
 class BadRow:
     """A row that prevents the whole change; `row` is as in a `RowChange`.
 
-    `label` has the cells that identify the row, or else its name.
+    `label` has the cells that identify the row, or else its name. `option` is the argument of
+    `plan_import` to which you can add its name instead of changing the row, if there is one.
     """
 
     row: int
     name: str
     error: str
     label: str
+    option: Literal["", "resume", "everybody"] = ""
 
     def __str__(self) -> str:
         return f"{_row_label(self.row, self.label)}: {self.error}"
@@ -178,7 +188,10 @@ class ImportOptions:
     overwrite: bool
     source: str
     remove: Collection[str]
-    moves: bool
+    moves: bool | None
+    pairs: Mapping[int, str]
+    resume: Collection[str]
+    everybody: Collection[str]
     partial: bool
     importer: Importer
     read_workbook: WorkbookReader
@@ -209,7 +222,8 @@ class ChangePlan:
         is_export: whether the file has exported rows. A search may then have omitted `absent`.
         encoding: the encoding in which a CSV file was read; otherwise "".
         layout: what the source will remember about the function and the columns, if anything.
-        moved: the names of the schedules that a new row takes over; see `moves` of `plan_import`.
+        pairs: the changed rows without names that are, or may be, an existing push.
+        skipped: the number of rows that are ignored because they have no future runs.
     """
 
     what: Literal["import", "edit"]
@@ -230,7 +244,13 @@ class ChangePlan:
     is_export: bool = False
     encoding: str = ""
     layout: SheetLayout | None = None
-    moved: tuple[str, ...] = ()
+    pairs: tuple[RowPair, ...] = ()
+    skipped: int = 0
+
+    @property
+    def moved(self) -> tuple[str, ...]:
+        """The names of the schedules that the rows in `pairs` take over."""
+        return tuple(pair.name for pair in self.pairs if pair.name)
 
     @property
     def removed(self) -> tuple[str, ...]:
@@ -240,7 +260,10 @@ class ChangePlan:
     @property
     def fingerprint(self) -> str:
         """A hash of the previewed changes and of the revisions that they apply to."""
-        previewed = [(change.name, change.cells, change.warnings) for change in self.changes]
+        previewed = [
+            (change.name, change.cells, change.warnings, change.stays_paused)
+            for change in self.changes
+        ]
         return hashlib.sha256(
             repr((previewed, self.removed, [plan.revision for plan in self.planned])).encode()
         ).hexdigest()
@@ -301,13 +324,14 @@ class SheetPlanner:
         request.warnings.extend(matched.check())
         if matched.identifying and not (remembered and remembered.name_from):
             matched = await self._with_name_prefix(matched)
-        layout = None if options.partial else _layout_to_remember(matched, request)
+        dates = _choose_date_order(matched, options.dates, request)
+        layout = None if options.partial else _layout_to_remember(matched, dates, request)
         is_new_layout = layout not in (None, remembered)
-        dates = options.dates or matched.date_order()
-        rows = _parse_rows(matched, options.source, dates, request)
+        file_rows = _parse_rows(matched, options.source, dates, request)
         style = Style(zone, dates, decimal_mark_of(table.separator), matched.own_headings())
-        names = RowNames({key: key for key in rows}, {}, ())
-        if matched.identifying and not options.partial:
+        if options.partial:
+            names = RowNames(_name_partial_rows(file_rows, options, request))
+        else:
             namer = RowNamer(
                 context=self.actions.context,
                 catalog=self.catalog,
@@ -317,16 +341,24 @@ class SheetPlanner:
                 style=style,
                 source=options.source,
                 remove={*options.remove},
+                chosen=options.pairs,
+                proposes=options.moves is not False,
             )
-            names = await namer.find_names(rows, request.rows, moves=options.moves)
-        by_key = names.by_key
-        rows = {by_key[key]: row | {"name": text_cell(by_key[key])} for key, row in rows.items()}
-        request = evolve(request, rows={by_key[key]: row for key, row in request.rows.items()})
+            names = await namer.find_names(file_rows)
+        _reject_unsettled_pairs(names.pairs, options, request)
+        rows = {
+            name: {**file_rows[number].cells, "name": text_cell(name)}
+            for number, name in names.by_row.items()
+        }
+        request.rows.update({name: number for number, name in names.by_row.items()})
+        _add_zone_of_heading(matched.zone_label(), rows, stored_schedules, zone, request)
         _reject_other_case(rows, stored_schedules.keys() - {*options.remove}, request)
         for name in rows.keys() - stored_schedules.keys() if matched.layout.job else ():
             rows[name]["job"] = rows[name].get("job") or text_cell(matched.layout.job)
         absent = await self._absent_rows(stored_schedules, records, rows, options)
-        _check_choices(options.choices, rows)
+        _check_choices(options, rows)
+        resumed = {*options.resume}
+        for_everybody = {*options.everybody}
         # Merge each row with its stored schedule. A planned name without a row is a removal.
         author = await self.actions.context.with_user(self.actions.author)
         importer = RowImporter(
@@ -347,10 +379,14 @@ class SheetPlanner:
             if plan.name not in rows:
                 return await self._build_decision({plan.name: lambda _: None})(plan)
             result = results[plan.name] = await importer.result(plan.name, plan.before)
+            plan = evolve(plan, resumes=plan.name in resumed)
             if options.partial and result.is_exported:
                 plan = evolve(plan, source=result.owner)
                 result = evolve(result, is_new_to_sheet=False)
-            plan = await self._build_decision({plan.name: lambda _: result.schedule})(plan)
+            next_period = False if plan.name in for_everybody else self.next_period
+            plan = await self.actions.planner.update(
+                plan, lambda _: result.schedule, next_period=next_period
+            )
             if plan.is_change or plan.withdraws or result.base or result.is_new_to_sheet:
                 return evolve(plan, imported=result.base)
             # The layout and the key are part of an edit, so an unchanged row must record new ones.
@@ -382,7 +418,7 @@ class SheetPlanner:
             continuing=plan.continuing + staying_count,
             encoding=table.encoding,
             layout=layout,
-            moved=names.moved,
+            pairs=names.pairs,
         )
 
     async def _with_repeated_messages(
@@ -499,6 +535,7 @@ class SheetPlanner:
         bad_rows = request.bad_rows
         warnings = request.warnings
         unchanged_count = 0
+        skipped_count = 0
         for offset in range(0, len(names), AT_ONCE):
             batch = names[offset : offset + AT_ONCE]
             plans = await self.actions.plan(batch, decide)
@@ -518,12 +555,12 @@ class SheetPlanner:
                 elif isinstance(plan.error, NeverDue) and not (
                     old and next_due(with_gaps(old.rule, ()), self.now_unix_ms)
                 ):
-                    unchanged_count += 1
+                    skipped_count += 1
                     warnings.append(
                         f"{_row_label(row, label)}: it has no future runs, and is skipped"
                     )
                 elif plan.error is not None:
-                    bad_rows.append(BadRow(row, plan.name, _error_text(plan.error), label))
+                    bad_rows.append(self._describe_error(row, label, plan))
                 elif plan.is_change:
                     changed_plans.append(plan)
                     if plan.after is not None:
@@ -544,6 +581,7 @@ class SheetPlanner:
             changes=tuple(row_changes),
             bad_rows=tuple(sorted(bad_rows, key=lambda bad_row: bad_row.row)),
             unchanged=unchanged_count,
+            skipped=skipped_count,
             warnings=(*sorted(self.catalog.warnings), *warnings),
             next_period=self.next_period,
             planned=tuple(changed_plans),
@@ -618,6 +656,16 @@ class SheetPlanner:
             warnings=(*warnings, *plan.warnings),
         )
 
+    def _describe_error(self, row: int, label: str, plan: Planned) -> BadRow:
+        assert plan.error is not None
+        bad_row = BadRow(row, plan.name, _error_text(plan.error), label)
+        if isinstance(plan.error, UnknownRecipients):
+            return evolve(bad_row, option="everybody")
+        old = plan.before
+        if isinstance(plan.error, NeverDue) and old and paused_until(old.rule, self.now_unix_ms):
+            return evolve(bad_row, error="it has no future runs after its pause", option="resume")
+        return bad_row
+
     def _describe_change(self, row: int, plan: Planned, *, is_lossy: bool) -> RowChange:
         """Return the preview of a schedule that a plan creates or changes."""
         old = plan.before
@@ -631,6 +679,11 @@ class SheetPlanner:
         warnings = (*plan.warnings, _LOST_CHARACTERS) if has_lost_characters else plan.warnings
         if due is not None and due == self._overdue.get(plan.name):
             warnings = (*warnings, OVERDUE)
+        was_skipped = old and skipped_due_times(old.rule, self.now_unix_ms)
+        if was_skipped and isinstance(new.rule, Once) and due is not None:
+            warnings = (*warnings, _SKIP_ENDS)
+        elif was_skipped and isinstance(new.rule, Once) and old and old.rule == new.rule:
+            warnings = (*warnings, "it stays skipped")
         if old is None or old.rule != new.rule:
             warnings = (*warnings, *rule_warnings(new.rule, self.now_unix_ms))
         affected = tuple(change for change in plan.occurrences if change.effect != "unchanged")
@@ -645,6 +698,8 @@ class SheetPlanner:
             repeats=plan.repeats,
             occurrences=affected[:UPCOMING_SLOTS],
             text=text_of(new),
+            sends_to=plan.sends_to,
+            stays_paused=all(side and is_paused(side, self.now_unix_ms) for side in (old, new)),
         )
 
     def _cell_changes(self, old: Schedule | None, new: Schedule) -> tuple[CellChange, ...]:
@@ -672,28 +727,95 @@ async def _read_file(data: bytes, options: ImportOptions) -> tuple[Table, _Reque
     return table, _Request("import", is_lossy=not table.encoding.startswith("utf"))
 
 
-def _layout_to_remember(matched: MatchedTable, request: _Request) -> SheetLayout | None:
+def _choose_date_order(matched: MatchedTable, chosen: DateOrder, request: _Request) -> DateOrder:
+    """Return the order that is chosen, that the file shows, or that its sheet had last time."""
+    if order := chosen or matched.date_order():
+        return order
+    cells = (cell for row in matched.table.rows.values() for cell in matched.row_of(row).values())
+    if (order := matched.layout.dates) and any(map(may_need_date_order, cells)):
+        request.warnings.append(f"dates are read as {_DATE_ORDERS[order]}, as before in this sheet")
+    return order
+
+
+def _layout_to_remember(
+    matched: MatchedTable, dates: DateOrder, request: _Request
+) -> SheetLayout | None:
     layout = matched.layout
+    # The layout of an export is not that of its sheet, and must not replace it.
+    if REVISION not in matched.columns:
+        layout = msgspec.structs.replace(layout, dates=dates)
     if request.is_lossy:
         layout = msgspec.structs.replace(layout, encoding=matched.table.encoding)
     return None if layout == SheetLayout() else layout
 
 
-def _check_choices(choices: Mapping[str, Choice], names: Collection[str]) -> None:
-    for name, choice in choices.items():
+def _add_zone_of_heading(
+    label: str,
+    rows: Mapping[str, dict[str, str]],
+    stored: Mapping[str, Schedule],
+    default: str,
+    request: _Request,
+) -> None:
+    """Give the zone that a heading names to each row that has none."""
+    zones = set()
+    for name, row in rows.items() if label else ():
+        if not row.get("zone"):
+            own = [stored[name].rule.zone] if name in stored else []
+            row["zone"] = choose_zone(label, *own, default)
+            zones.add(row["zone"])
+    request.warnings.extend(
+        f"{label} in the heading is read as the time zone {zone}"
+        for zone in sorted(zones - {default, label})
+    )
+
+
+def _name_partial_rows(
+    rows: Mapping[int, FileRow], options: ImportOptions, request: _Request
+) -> dict[int, str]:
+    """Return the key of each row as its name, because no sheet has a record of these rows."""
+    if options.pairs:
+        raise Misuse("a partial import takes no `pairs`")
+    numbers: dict[str, int] = {}
+    for number, row in rows.items():
+        if (first := numbers.setdefault(row.key, number)) != number:
+            error = f"row {first} has the same identifying cells; choose more columns for that"
+            request.bad_rows.append(BadRow(number, row.key, error, request.labels[number]))
+    return {number: key for key, number in numbers.items()}
+
+
+def _reject_unsettled_pairs(
+    pairs: Sequence[RowPair], options: ImportOptions, request: _Request
+) -> None:
+    """Make it a bad row if a pair is ambiguous, or if nobody has accepted its proposal."""
+    for pair in pairs:
+        if pair.row not in options.pairs and (pair.name is None or not options.moves):
+            pushes = " or ".join(
+                f"{push.name} (“{push.title}”, {push.time})"
+                for push in pair.candidates[: 1 if pair.name else NAMES_LISTED]
+            )
+            accept = "accept that with --move (moves=True), or " if pair.name else ""
+            error = (
+                f"it may be the existing push {pushes}; {accept}choose with --pair "
+                f"{pair.row}=NAME (pairs=), where an empty name means a new push"
+            )
+            request.bad_rows.append(BadRow(pair.row, pair.name or "", error, pair.label))
+
+
+def _check_choices(options: ImportOptions, names: Collection[str]) -> None:
+    for name, choice in options.choices.items():
         if choice not in get_args(Choice):
             raise Misuse(f"choice {choice!r:.50} for {name:.100}: use 'current' or 'file'")
+    for name in (*options.choices, *options.resume, *options.everybody):
         if name not in names:
             raise Misuse(f"there is a choice for {name!r:.100}, but no row has that name")
 
 
 def _parse_rows(
     matched: MatchedTable, source: str, dates: DateOrder, request: _Request
-) -> dict[str, dict[str, str]]:
-    """Return the cells of each valid row by name, and add the invalid rows to `request`."""
-    identity = " and ".join(matched.table.headings[index] for index in matched.identifying)
-    advice = "; choose more columns that identify a row" if identity else ""
-    rows_by_name = {}
+) -> dict[int, FileRow]:
+    """Return the valid rows by number, and add the invalid rows to `request`."""
+    rows = {}
+    first_numbers: dict[tuple[str, ...], int] = {}
     for number, cells in matched.table.rows.items():
         row = matched.row_of(cells)
         name = cell_text(row.get("name", ""))
@@ -703,8 +825,8 @@ def _parse_rows(
         ]
         if not (stray or matched.has_content(cells)):
             continue
-        if identity:
-            request.labels[number] = matched.identifying_text(cells).strip()[:100]
+        if matched.identifying:
+            request.labels[number] = matched.label_of(number)
         try:
             if stray:
                 raise Misuse(
@@ -712,16 +834,18 @@ def _parse_rows(
                     "the cell"
                 )
             name = matched.name_of(cells, source, dates)
-            if name in rows_by_name:
-                raise Misuse(f"row {request.rows[name]} has the same {identity or 'name'}{advice}")
+            # Rows without names may share their identifying cells, if they differ in others.
+            identity = (name, *row.values()) if matched.identifying else (name,)
+            if (first := first_numbers.setdefault(identity, number)) != number:
+                same = "cells; delete one of them" if matched.identifying else "name"
+                raise Misuse(f"row {first} has the same {same}")
             row = resolve_form_columns(row, dates)
         except Misuse as error:
             label = request.labels.get(number, name[:100])
             request.bad_rows.append(BadRow(number, name[:100], _error_text(error), label))
         else:
-            rows_by_name[name] = row | {"name": text_cell(name)}
-            request.rows[name] = number
-    return rows_by_name
+            rows[number] = FileRow(name, row)
+    return rows
 
 
 def _reject_other_case(

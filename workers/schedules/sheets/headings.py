@@ -20,6 +20,7 @@ from coord.workers.functions.catalog import Catalog
 from coord.workers.schedules.message import MESSAGE_NAMES
 from coord.workers.schedules.sheets.csv_file import cell_text
 from coord.workers.schedules.sheets.form_columns import FORM_COLUMNS, WEEKDAY
+from coord.workers.schedules.sheets.heading_zones import split_zone
 from coord.workers.schedules.sheets.rows import ARGS, COLUMNS, FIRST_COLUMNS
 
 _FORM_LABELS = {
@@ -54,6 +55,8 @@ _SYNONYMS = {
 _MESSAGE_HEADINGS = (*MESSAGE_NAMES, "message_text", "push_text", "nachricht", "消息", "内容")
 _NOTES = re.compile(r"x-.*|(note|comment|remark)s?|notiz(en)?|kommentare?|bemerkung(en)?|备注")
 _MISSPELLING_SIMILARITY = 0.75
+ZONED_COLUMNS = ("time", "at", "date", "days", "cron")
+"""The columns whose headings can name a time zone."""
 
 
 class NeedsMatching(Misuse):
@@ -104,6 +107,7 @@ def find_columns(
     headings: Sequence[str], matches: Sequence[str | None], parameters: Parameters
 ) -> list[str]:
     """Return the column of each heading, or of the match that replaces it; "" if there is none."""
+    headings = [*map(_without_zone, headings)]
     texts = [
         text if match is None else match for text, match in zip(headings, matches, strict=True)
     ]
@@ -125,6 +129,13 @@ def find_columns(
         if synonym and is_clear and synonyms.count(synonym) == 1 and synonym not in columns:
             columns[index] = synonym
     return columns
+
+
+def _without_zone(heading: str) -> str:
+    """Return "Time" for "Time (EST)", and any heading that is not about times as it is."""
+    plain = split_zone(heading)[0]
+    column = setting_of(plain) or _SYNONYMS.get(normalize_heading(plain))
+    return plain if column in ZONED_COLUMNS else heading
 
 
 def _synonym_of(heading: str, parameters: Parameters) -> str:

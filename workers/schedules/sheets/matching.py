@@ -1,7 +1,8 @@
 """Applies a sheet's layout to a table: which column is which, and what names each row. No I/O.
 
 A sheet without a column of names gets them from the cells that identify a row. Such a name ends in
-a hash of those cells and of the sheet, so that two sheets can each have a row "Lunch".
+a hash of those cells and of the sheet, so that two sheets can each have a row "Lunch". If a file
+has names, other columns identify nothing, whatever the layout says.
 
 If a role for `push-*` imports a sheet first, its derived names begin with `push-`.
 """
@@ -13,16 +14,19 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Self
 
-from attrs import Factory, frozen
+from attrs import Factory, evolve, frozen
 from msgspec.structs import replace
 
 from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.fields.names import NAME_CHARS_MAX, is_name
+from coord.workers.schedules.message import MESSAGE_NAMES
 from coord.workers.schedules.schedule import Schedule, SheetLayout
 from coord.workers.schedules.sheets.cells import DateOrder, read_text
 from coord.workers.schedules.sheets.csv_file import Table, cell_text
+from coord.workers.schedules.sheets.heading_zones import split_zone
 from coord.workers.schedules.sheets.headings import (
+    ZONED_COLUMNS,
     NeedsMatching,
     Parameters,
     check_unknown_heading,
@@ -33,10 +37,11 @@ from coord.workers.schedules.sheets.headings import (
     normalize_heading,
     setting_of,
 )
-from coord.workers.schedules.sheets.rows import REVISION, Style, canonical_cell, date_order_of
+from coord.workers.schedules.sheets.rows import ARGS, REVISION, Style, canonical_cell, date_order_of
 
 _WORDS_CHARS_MAX = 40  # of a derived name
 _LAYOUT_CHARS_MAX = 8_000  # each edit of an import stores the layout
+MESSAGE_COLUMNS = tuple(ARGS + name for name in MESSAGE_NAMES)
 
 
 @frozen
@@ -112,10 +117,36 @@ class MatchedTable:
         ]
         functions = _function_names(table, settings, layout.job, stored)
         parameters = find_parameters(functions, catalog)
-        name_keys = [normalize_heading(heading) for heading in layout.name_from]
-        identifying = [keys.index(key) for key in name_keys] if {*name_keys} <= {*keys} else []
         columns = find_columns(table.headings, matches, parameters)
-        return cls(table, choice, layout, matches, columns, identifying, parameters)
+        matched = cls(table, choice, layout, matches, columns, [], parameters)
+        identifying = matched.find_positions(layout.name_from)
+        if matched.has_names and columns.index("name") not in identifying:
+            return matched
+        return evolve(matched, identifying=identifying)
+
+    @property
+    def has_names(self) -> bool:
+        """Whether the table has a column of names that is not empty."""
+        rows = self.table.rows.values()
+        return "name" in self.columns and any(self.row_of(cells).get("name") for cells in rows)
+
+    def is_identified_by(self, *columns: str) -> bool:
+        """Tell whether one of some columns is among those that identify a row."""
+        return any(self.columns[index] in columns for index in self.identifying)
+
+    def find_positions(self, headings: Sequence[str]) -> list[int]:
+        """Return the positions of some headings; none unless the table has them all."""
+        keys = [*map(normalize_heading, self.table.headings)]
+        wanted = [*map(normalize_heading, headings)]
+        return [keys.index(key) for key in wanted] if {*wanted} <= {*keys} else []
+
+    def zone_label(self) -> str:
+        """Return the time zone that the headings of the times name, or ""; Misuse for several."""
+        headings = (text for column, text in self.own_headings().items() if column in ZONED_COLUMNS)
+        labels = sorted({split_zone(heading)[1] for heading in headings} - {""})
+        if labels[1:]:
+            raise Misuse(f"the headings name the time zones {' and '.join(labels)}; keep only one")
+        return "".join(labels)
 
     def check(self) -> list[str]:
         """Return warnings about ignored columns.
@@ -138,6 +169,8 @@ class MatchedTable:
                 f"from {listed}"
             )
         warnings = []
+        if self.choice.name_from and not self.identifying:
+            warnings.append("the file has names, so no other column identifies a row")
         for index, (heading, match) in enumerate(zip(headings, self.matches, strict=True)):
             column = self.columns[index]
             if column and (first := self.columns.index(column)) < index:
@@ -176,11 +209,12 @@ class MatchedTable:
         """Return the file's heading for each column."""
         return dict(zip(self.columns, self.table.headings, strict=True))
 
-    def identifying_text(self, cells: Sequence[str]) -> str:
-        """Return the cells that identify a row, as the file has them."""
+    def label_of(self, number: int) -> str:
+        """Return the cells that identify a row, as the file has them; "" if it has a name."""
+        cells = self.table.rows[number]
         return " ".join(
             cell_text(cell) for index in self.identifying for cell in cells[index : index + 1]
-        )
+        ).strip()[:100]
 
     def date_order(self) -> DateOrder:
         """Return the order of day and month that the table reveals, if any."""
@@ -217,6 +251,11 @@ class MatchedTable:
         words = re.findall(r"[a-z0-9]+", " ".join(texts).encode("ascii", "ignore").decode())
         stem = "-".join(words)[:_WORDS_CHARS_MAX].rstrip("-") or "row"
         return f"{self.layout.name_prefix}{stem}-{digest[:8]}"
+
+
+def may_be_derived(key: str) -> bool:
+    """Tell whether the key of a row ends like one that is derived from its cells."""
+    return re.search(r"-[0-9a-f]{8}\Z", key) is not None
 
 
 def _function_names(

@@ -35,13 +35,14 @@ from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.message import text_of
 from coord.workers.schedules.pauses.gaps import describe_upcoming_gaps
 from coord.workers.schedules.schedule import Edit, Schedule, SheetLayout, decode
-from coord.workers.schedules.sheets.overdue_pushes import read_overdue_times
+from coord.workers.schedules.sheets.pending_pushes import read_overdue_times
 from coord.workers.schedules.sheets.schedule_labels import schedule_label
 from coord.workers.timetable.times import next_due
 
 NO_SHEET = "(export)"
 """The source that a partial import records for a row that belongs to no sheet."""
 _PAGE_EDITS = 1_000
+_VERSIONS_MAX = 20  # by which the row of an old copy is recognized
 
 
 @frozen
@@ -65,10 +66,20 @@ class AbsentRow:
 
 @frozen
 class ImportedRow:
-    """What a sheet last said about a schedule. `key` is explained in `moved_rows`."""
+    """What a sheet has said about a schedule, newest first; see `row_pairs` for keys."""
 
-    key: str
-    schedule: Schedule
+    keys: tuple[str, ...]
+    versions: tuple[Schedule, ...]
+
+    @property
+    def key(self) -> str:
+        """The key that its row has now."""
+        return self.keys[0]
+
+    @property
+    def schedule(self) -> Schedule:
+        """What the last import said."""
+        return self.versions[0]
 
 
 @frozen
@@ -79,11 +90,13 @@ class SheetRecords:
         owners: the sheets that own each schedule.
         layouts: the last recorded layout of each sheet that has one, the newest last.
         rows: the rows that each sheet has ever imported, by the names of their schedules.
+        removed_elsewhere: the schedules that were last removed, and not by an import or an undo.
     """
 
     owners: Mapping[str, tuple[str, ...]]
     layouts: Mapping[str, SheetLayout]
     rows: Mapping[str, Mapping[str, ImportedRow]]
+    removed_elsewhere: Collection[str]
 
 
 class Owners:
@@ -103,6 +116,17 @@ class Owners:
         source = source_of(edit)
         if source is not None and not self._is_removed:
             self.sources = (*(other for other in self.sources if other != source), source)
+
+
+def names_by_key(
+    imported: Mapping[str, ImportedRow], stored: Collection[str]
+) -> dict[str, list[str]]:
+    """Return the schedules of each key of a sheet. Removed ones count only if none exists."""
+    existing: dict[str, list[str]] = {}
+    removed: dict[str, list[str]] = {}
+    for name, row in imported.items():
+        (existing if name in stored else removed).setdefault(row.key, []).append(name)
+    return removed | existing
 
 
 async def find_absent_rows(
@@ -163,24 +187,35 @@ def rename_warnings(deleted: Iterable[Schedule], now_unix_ms: int) -> Iterator[s
             )
 
 
+def _with_edit(row: ImportedRow | None, edit: Edit, schedule: Schedule) -> ImportedRow:
+    """Add an edit that a sheet has made, and that has resulted in `schedule`."""
+    version = edit.imported or schedule
+    if row is None:
+        return ImportedRow((edit.row_key or schedule.name,), (version,))
+    return ImportedRow(
+        keys=(edit.row_key, *row.keys)[:_VERSIONS_MAX] if edit.row_key else row.keys,
+        versions=(version, *row.versions)[:_VERSIONS_MAX] if edit.is_import else row.versions,
+    )
+
+
 async def read_sheet_records(context: EditContext) -> SheetRecords:
     """Read all edits in the space for what they say about sheets."""
     prefix = context.places.histories
     by_name: dict[str, Owners] = {}
     layouts: dict[str, tuple[int, SheetLayout]] = {}  # each with its revision
     rows: dict[str, dict[str, ImportedRow]] = {}
+    removed_elsewhere = set[str]()
     async for page in Pages(context.client, prefix, limit=_PAGE_EDITS):
         for kv in page.kvs:
             name = kv.key.removeprefix(prefix).partition(b"/")[0].decode(errors="replace")
             if edit := decode(kv.value, Edit):
                 by_name.setdefault(name, Owners()).add(edit)
+                removed_elsewhere.discard(name)
+                if edit.what == "remove" and edit.source is None:
+                    removed_elsewhere.add(name)
                 if edit.schedule and (source := source_of(edit)) is not None:
                     sheet = rows.setdefault(source, {})
-                    key = edit.row_key or (sheet[name].key if name in sheet else name)
-                    if edit.is_import or name not in sheet:
-                        sheet[name] = ImportedRow(key, edit.imported or edit.schedule)
-                    else:
-                        sheet[name] = ImportedRow(key, sheet[name].schedule)
+                    sheet[name] = _with_edit(sheet.get(name), edit, edit.schedule)
                 if edit.layout is not None and edit.source is not None:
                     found = (kv.mod_revision, edit.layout)
                     layouts[edit.source] = max(
@@ -190,4 +225,5 @@ async def read_sheet_records(context: EditContext) -> SheetRecords:
         {name: owners.sources for name, owners in by_name.items()},
         {source: layouts[source][1] for source in sorted(layouts, key=lambda key: layouts[key][0])},
         rows,
+        removed_elsewhere,
     )

@@ -12,19 +12,28 @@ from itertools import count
 from typing import Literal
 
 from attrs import Factory, evolve, frozen
+from msgspec.structs import replace
 
 from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
+from coord.workers.jobs.job import DAY_MS
 from coord.workers.schedules.edits.edits import EditContext
-from coord.workers.schedules.message import text_of
+from coord.workers.schedules.message import MESSAGE_NAMES, text_of
+from coord.workers.schedules.pauses.gaps import without_stops
 from coord.workers.schedules.schedule import Schedule, SheetLayout
 from coord.workers.schedules.sheets.cells import DateOrder, may_need_date_order, read_date_time
 from coord.workers.schedules.sheets.csv_file import Table, cell_text, read_table
 from coord.workers.schedules.sheets.export import EXAMPLE_NAME
 from coord.workers.schedules.sheets.headings import normalize_heading, usual_columns
-from coord.workers.schedules.sheets.matching import LayoutChoice, MatchedTable
-from coord.workers.schedules.sheets.moved_rows import names_by_key
-from coord.workers.schedules.sheets.ownership import NO_SHEET, SheetRecords, read_sheet_records
+from coord.workers.schedules.sheets.matching import MESSAGE_COLUMNS, LayoutChoice, MatchedTable
+from coord.workers.schedules.sheets.ownership import (
+    NO_SHEET,
+    SheetRecords,
+    names_by_key,
+    read_sheet_records,
+)
+from coord.workers.schedules.sheets.pending_pushes import PAIRABLE, read_push_states
+from coord.workers.schedules.sheets.row_pairs import find_similar
 from coord.workers.schedules.sheets.rows import ARGS, COLUMNS, REVISION
 from coord.workers.schedules.sheets.schedule_labels import schedule_label
 from coord.workers.schedules.sheets.times import WHEN_COLUMNS, when_cells
@@ -32,6 +41,7 @@ from coord.workers.schedules.sheets.workbook import WorkbookReader, is_workbook,
 from coord.workers.timetable.times import next_due
 
 _EXAMPLE_CHARS = 80
+_RECENT_MS = 31 * DAY_MS  # the runs of older pushes are not read, because sheets accumulate them
 ReadOption = Literal["sheet", "encoding", "dates"]
 
 
@@ -43,7 +53,7 @@ class KnownSheet:
         source: its name; "" for the imports without a name.
         shared_count: how many of the file's rows it owns.
         missing: its schedules that can still run and have no row in the file.
-        similar_count: how many of those have a message that is in the file.
+        similar_count: how many of its other upcoming or half-sent pushes have a message in it.
         is_certain: whether the file is evidently a new version of it.
     """
 
@@ -176,17 +186,30 @@ async def _recognize_table(
     days_by_sheet = defaultdict[str, dict[str, str]](lambda: days)
     for known, layout in records.layouts.items():
         matched = match(LayoutChoice(), layout)
-        names = names_by_key(records.rows.get(known, {}), by_name) if matched.identifying else {}
+        names = names_by_key(records.rows.get(known, {}), by_name)
         days_by_key = _read_days(matched, known, dates)
-        days_by_sheet[known] = {names.get(key, key): day for key, day in days_by_key.items()}
+        days_by_sheet[known] = {
+            name: day for key, day in days_by_key.items() for name in names.get(key, [key])
+        }
     # Imported as a new sheet, another team's file would get new names, and be sent twice.
     derived = (days_by_sheet[known] for known, each in records.layouts.items() if each.name_from)
     denied = (await context.denied([*by_name])).difference(*derived)
     compared = [by_name[name] for name in by_name if name not in denied and name not in ignored]
     row_count = len(table.rows) - len(ignored)
     texts = {cell_text(cell) for cells in table.rows.values() for cell in cells} - {""}
+    without_row = [
+        schedule
+        for schedule in compared
+        if any(
+            schedule.name not in days_by_sheet[known]
+            for known in records.owners.get(schedule.name, ())
+        )
+    ]
+    similar_names = await _find_similar_pushes(context, without_row, records, texts)
     now_unix_ms = context.timer.now_unix_ms()
-    sheets = _compare_sheets(compared, records, days_by_sheet, texts, row_count, now_unix_ms)
+    sheets = _compare_sheets(
+        compared, records, days_by_sheet, similar_names, row_count, now_unix_ms
+    )
     related = next((known for known in sheets if known.shared_count or known.similar_count), None)
     recognized = related.source if related and related.is_certain and not is_export else None
     chosen = recognized if source is None else source
@@ -194,8 +217,10 @@ async def _recognize_table(
     # Next month's sheet is a new one, but has the same headings.
     layouts = reversed([*records.layouts.values()])
     similar = next((layout for layout in layouts if _fits(layout, table)), None)
-    is_plain = _is_plain(match(LayoutChoice(), None))
-    matched = match(choice, remembered or (None if is_plain else similar))
+    inherited = None
+    if similar and not _is_plain(match(LayoutChoice(), None)):
+        inherited = _inherit(similar, match(LayoutChoice(similar.job), None))
+    matched = match(choice, remembered or inherited)
     file = RecognizedFile(
         options=options,
         row_count=row_count,
@@ -208,6 +233,47 @@ async def _recognize_table(
         titles={name: schedule_label(by_name[name]) for known in sheets for name in known.missing},
     )
     return file, remembered or (records.layouts.get(related.source) if related else similar)
+
+
+async def _find_similar_pushes(
+    context: EditContext,
+    schedules: Sequence[Schedule],
+    records: SheetRecords,
+    texts: Collection[str],
+) -> set[str]:
+    """Return the names of the pushes that a row with one of these texts could be paired with."""
+    since_unix_ms = context.timer.now_unix_ms() - _RECENT_MS
+    recent = [each for each in schedules if next_due(without_stops(each.rule), since_unix_ms)]
+    states = await read_push_states(context, recent)
+    names = set()
+    for schedule in (each for each in recent if states[each.name] in PAIRABLE):
+        rows = (records.rows[source][schedule.name] for source in records.owners[schedule.name])
+        messages = {text_of(schedule), *(text_of(each) for row in rows for each in row.versions)}
+        is_half_sent = states[schedule.name] == "half-sent"
+        if any(text in texts or (is_half_sent and find_similar(text, texts)) for text in messages):
+            names.add(schedule.name)
+    return names
+
+
+def _inherit(similar: SheetLayout, own: MatchedTable) -> SheetLayout:
+    """Return another sheet's layout without what contradicts the columns of a table."""
+    name_from = own.find_positions(similar.name_from)
+    own_columns = {*own.columns} - {""}
+    columns = {}
+    for heading, column in similar.columns.items():
+        (index,) = own.find_positions([heading])
+        is_name = own.columns[index] == "name" and index not in name_from
+        is_taken = not own_columns.isdisjoint((column, ARGS + column)) and not own.columns[index]
+        if not (is_name or is_taken):
+            columns[heading] = column
+    # A message gets corrected, so it identifies rows only if a person chooses that for this sheet.
+    targets = [
+        similar.columns.get(own.table.headings[index], own.columns[index]) for index in name_from
+    ]
+    has_message = any(target in (*MESSAGE_COLUMNS, *MESSAGE_NAMES) for target in targets)
+    return replace(
+        similar, columns=columns, name_from=() if has_message else similar.name_from, dates=""
+    )
 
 
 def _is_plain(matched: MatchedTable) -> bool:
@@ -224,12 +290,10 @@ def _fits(layout: SheetLayout, table: Table) -> bool:
 
 def _suggest_layout(matched: MatchedTable, remembered: SheetLayout | None) -> SuggestedLayout:
     """Describe a layout. A file without names is identified by its titles, or else by its times."""
-    if not matched.identifying and "name" not in matched.columns:
+    if not (matched.identifying or matched.has_names):
         wanted = ("title",) if "title" in matched.columns else WHEN_COLUMNS
         positions = [index for index, column in enumerate(matched.columns) if column in wanted]
         matched = evolve(matched, identifying=positions)
-    if matched.identifying and matched.choice.name_from is None:
-        matched = evolve(matched, identifying=_with_distinguishing_columns(matched))
     table = matched.table
     file_columns = []
     for index, heading in enumerate(table.headings):
@@ -256,41 +320,6 @@ def _suggest_layout(matched: MatchedTable, remembered: SheetLayout | None) -> Su
     )
 
 
-def _with_distinguishing_columns(matched: MatchedTable) -> list[int]:
-    """Return the identifying columns, and those that are needed to tell all rows apart.
-
-    Times are preferred, and then short cells such as an audience, because a message gets corrected.
-    """
-    width = len(matched.columns)
-    rows = [
-        [*cells, *[""] * width]
-        for cells in matched.table.rows.values()
-        if matched.has_content(cells)
-    ]
-
-    def count_distinct(positions: Sequence[int]) -> int:
-        return len({tuple(row[index].casefold() for index in positions) for row in rows})
-
-    positions = [*matched.identifying]
-    if (distinct_count := count_distinct(positions)) == len(rows):
-        return positions
-    candidates = [
-        (column not in WHEN_COLUMNS, sum(len(row[index]) for row in rows), index)
-        for index, column in enumerate(matched.columns)
-        if column in (*WHEN_COLUMNS, "title")
-        or column.startswith(ARGS)
-        or matched.is_unknown(index)
-    ]
-    for *_, index in sorted(candidates):
-        if (
-            distinct_count < len(rows)
-            and (more := count_distinct([*positions, index])) > distinct_count
-        ):
-            positions.append(index)
-            distinct_count = more
-    return positions
-
-
 async def _try_reading(
     data: bytes, encoding: str, sheet: str, read_workbook: WorkbookReader
 ) -> tuple[Table | None, tuple[ReadOption, ...]]:
@@ -313,7 +342,7 @@ async def _try_reading(
 
 def _read_days(matched: MatchedTable, source: str, dates: DateOrder) -> dict[str, str]:
     """Return the date of each row, or "", by the valid name that it has in the sheet `source`."""
-    dates = dates or matched.date_order()
+    dates = dates or matched.date_order() or matched.layout.dates
     days = {}
     for cells in matched.table.rows.values():
         with suppress(Misuse):  # the preview reports it
@@ -329,7 +358,7 @@ def _compare_sheets(
     schedules: Sequence[Schedule],
     records: SheetRecords,
     days_by_sheet: Mapping[str, Mapping[str, str]],
-    texts: Collection[str],
+    similar_names: Collection[str],
     row_count: int,
     now_unix_ms: int,
 ) -> tuple[KnownSheet, ...]:
@@ -349,7 +378,7 @@ def _compare_sheets(
             if schedule.name not in days and next_due(schedule.rule, now_unix_ms) is not None
         ]
         imported = records.rows[source]
-        similar_count = sum(text_of(imported[each.name].schedule) in texts for each in missing)
+        similar_count = sum(each.name in similar_names and each.name not in days for each in owned)
         # Next month's sheet may reuse a title, so a row with another date proves nothing.
         same_count = sum(
             days[name] in ("", when_cells(imported[name].schedule.rule).get("date"))

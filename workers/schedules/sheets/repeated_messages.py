@@ -2,9 +2,13 @@
 
 from collections.abc import Collection, Iterable
 
+import msgspec
+
 from coord.workers.functions.catalog import Catalog
+from coord.workers.jobs.fields.encoded import SEAL
+from coord.workers.json_form import as_json
+from coord.workers.schedules.job_settings import readable_args
 from coord.workers.schedules.schedule import Once, Schedule
-from coord.workers.schedules.sheets.moved_rows import message_of
 from coord.workers.schedules.sheets.schedule_labels import schedule_label
 from coord.workers.schedules.sheets.times import when_cells
 
@@ -25,9 +29,9 @@ def find_repeated_messages(
     """
     warnings: dict[tuple[bytes | None, int | None], str] = {}  # by message and time; None is any
     for other, due in sorted(others, key=lambda pair: pair[1] or 0):
-        if other.paused or (due is None and other.name not in deleted):
+        if due is None and other.name not in deleted:
             continue
-        if (message := message_of(other, catalog)) is None:
+        if (message := _message_of(other, catalog)) is None:
             continue
         subject = f"“{schedule_label(other)}”"
         if other.name not in deleted:
@@ -44,7 +48,19 @@ def find_repeated_messages(
             )
     found = {}
     for schedule, due in created if warnings else ():
-        message = message_of(schedule, catalog)
+        message = _message_of(schedule, catalog)
         if warning := warnings.get((message, due)) or warnings.get((message, None)):
             found[schedule.name] = warning
     return found
+
+
+def _message_of(schedule: Schedule, catalog: Catalog) -> bytes | None:
+    """Return a value that is equal for schedules that send the same; None if that is unknown.
+
+    Only the title tells what a job without arguments is for.
+    """
+    args, unreadable = readable_args(schedule.job.name, schedule.job.args, catalog)
+    args.pop(SEAL, None)
+    if schedule.pipeline or {*unreadable} - {SEAL} or not (args or schedule.title):
+        return None
+    return msgspec.json.encode((schedule.job.name, as_json(args) or schedule.title), order="sorted")

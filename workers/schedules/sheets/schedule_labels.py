@@ -5,14 +5,20 @@ import re
 from coord.workers.schedules.message import text_of
 from coord.workers.schedules.schedule import Schedule
 
-# Eight digits are more likely a date or a customer's number. `format.js` has this rule too.
-_DERIVED_NAME = re.compile(r".*-(?!\d{8})[0-9a-f]{8}(-\d+)?")
+# Eight digits are more likely a date or a customer's number, unless a time and a date precede them.
+# `format.js` has this rule too.
+_DERIVED_NAME = re.compile(r"(.*-(?!\d{8})|.*\d\d-\d\d-\d{4}-\d\d-\d\d.*-)[0-9a-f]{8}(-\d+)?")
 _TEXT_CHARS_MAX = 60
 
 
 def is_derived_name(name: str) -> bool:
     """Tell whether a name looks like one that an import derives from a row."""
     return _DERIVED_NAME.fullmatch(name) is not None
+
+
+def as_derived_name(key: str) -> str:
+    """Return the name for a new row's key, with a letter in its hash if it needs one."""
+    return key if is_derived_name(key) else f"{key[:-1]}a"
 
 
 def schedule_label(schedule: Schedule) -> str:

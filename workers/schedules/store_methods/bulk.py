@@ -210,7 +210,10 @@ class BulkActions(ScheduleReads):
         overwrite: bool = False,
         source: str = "",
         remove: Iterable[str] = (),
-        moves: bool = False,
+        moves: bool | None = None,
+        pairs: Mapping[int, str] | None = None,
+        resume: Iterable[str] = (),
+        everybody: Iterable[str] = (),
         partial: bool = False,
         by: str = "",
         next_period: bool | None = None,
@@ -234,16 +237,20 @@ class BulkActions(ScheduleReads):
             job: the function of new rows that name none.
             columns: the column that each of the file's own headings stands for; "" ignores it.
             name_from: the headings of the cells that identify a row, if the file has no names.
-                The source remembers this, `job` and `columns` once the plan is applied.
+                The source remembers this, `job`, `columns` and `dates` once the plan is applied.
             choices: "file" or "current" by name, for rows in `conflicts` and `kept_edits`.
             overwrite: let every row without a choice replace all edits and removals.
             source: a name for the file, which stays the same for all its versions. Each source owns
                 its rows and pauses. All imports without a name count as one source.
             remove: the schedules to remove, from `absent` of an earlier plan. No other schedule is
                 ever removed.
-            moves: in a sheet with `name_from`, let a new row take over the schedule of a deleted
-                row with the same function and arguments, as the console and the command do.
-                Otherwise the new row gets a warning.
+            moves: True accepts the plan's `pairs`, in which a changed row without a name takes over
+                the push that it resembles. False makes such rows new pushes. By default they are
+                bad rows. An ambiguous row needs `pairs` or False.
+            pairs: by row number, the name of the push that a row is; "" makes it a new push.
+            resume: the names of the rows whose pauses end, whoever has made them.
+            everybody: the names of the half-sent pushes that go to all recipients again at their
+                new time, and not only to the rest.
             partial: the file is an export of some schedules, not a new version of a source. Its
                 rows keep their sources, and `absent` is empty. Not with `source` or `remove`.
             by, next_period: as for `edit`.
@@ -267,6 +274,9 @@ class BulkActions(ScheduleReads):
             source=source,
             remove=_unique_names(remove),
             moves=moves,
+            pairs=pairs or {},
+            resume=_unique_names(resume),
+            everybody=_unique_names(everybody),
             partial=partial,
             importer=_importer,
             read_workbook=_read_workbook,
@@ -319,19 +329,19 @@ class BulkActions(ScheduleReads):
         actions = self._actions(plan.what, by, why)
         author = evolve(actions.author, layout=plan.layout)
         actions = evolve(actions, author=author, stops_corrected_runs=stop_runs)
-        changes = {name: _constant_change(row.after) for name, row in rows.items()}
-        update = actions.build_update_decision(changes, next_period=plan.next_period)
 
         async def plan_row(stored: Planned) -> Planned:
             row = rows[stored.name]
-            return await update(
-                evolve(
-                    stored,
-                    imported=row.imported,
-                    source=row.source,
-                    withdraws=row.withdraws,
-                    row_key=row.row_key,
-                )
+            stored = evolve(
+                stored,
+                imported=row.imported,
+                source=row.source,
+                withdraws=row.withdraws,
+                row_key=row.row_key,
+                resumes=row.resumes,
+            )
+            return await actions.planner.update(
+                stored, lambda _: row.after, next_period=row.next_period
             )
 
         revisions = {name: row.revision for name, row in rows.items()}
@@ -367,7 +377,3 @@ class BulkActions(ScheduleReads):
 
 def _unique_names(schedule_names: Iterable[str]) -> Sequence[str]:
     return [schedule_names] if isinstance(schedule_names, str) else [*dict.fromkeys(schedule_names)]
-
-
-def _constant_change(schedule: Schedule | None) -> Change:
-    return lambda _: schedule

@@ -36,7 +36,7 @@ _ABSENT_ROWS_SHOWN = 20
 _MATCHING_OPTIONS = "the options for this are --job, --column HEADING=COLUMN and --name-from"
 _JSON_FIELDS = (
     "changes", "bad_rows", "unchanged", "warnings", "conflicts", "kept_edits", "absent",
-    "starting", "stopping", "continuing", "encoding", "moved",
+    "starting", "stopping", "continuing", "encoding", "moved", "pairs", "skipped",
 )  # fmt: skip
 
 
@@ -134,6 +134,21 @@ async def export(
     "--remove", metavar="NAME", multiple=True, help="Remove this schedule, whose row was deleted."
 )
 @click.option("--keep", is_flag=True, help="Keep the other schedules whose rows were deleted.")
+@click.option("--move", is_flag=True, help="Accept the proposed pushes for rows without names.")
+@click.option(
+    "--pair",
+    "pairs",
+    metavar="ROW=NAME",
+    multiple=True,
+    help="This row is that existing push, or a new one with ROW=.",
+)
+@click.option("--resume", metavar="NAME", multiple=True, help="End all pauses of this schedule.")
+@click.option(
+    "--everybody",
+    metavar="NAME",
+    multiple=True,
+    help="Send this half-sent push to all recipients again, and not only to the rest.",
+)
 @_plan_options
 @with_schedules
 async def import_(
@@ -152,6 +167,10 @@ async def import_(
     source: str,
     remove: tuple[str, ...],
     keep: bool,
+    move: bool,
+    pairs: tuple[str, ...],
+    resume: tuple[str, ...],
+    everybody: tuple[str, ...],
     next_period: bool,
     **given: Any,
 ) -> None:
@@ -167,10 +186,10 @@ async def import_(
 
     If a row has been deleted or renamed, add --remove NAME to remove its schedule, or --keep to let
     it keep sending. An export may be filtered, so its missing rows count as deleted only with
-    --source or --remove. An import ends only the pauses that its own sheet has made.
+    --source or --remove. Without --resume, an import ends only the pauses of its own sheet.
 
-    In a sheet without names, a new row with the message of a deleted row moves that row's schedule.
-    With --keep, both are sent.
+    In a sheet without names, a changed row may be an existing push. The command then proposes that
+    push, and changes nothing until you add --move or --pair. With only --keep, both are sent.
 
     Only what has changed in the file since its last import or its export is applied. If somebody
     has edited the same setting, the command keeps that edit, reports a conflict, and applies the
@@ -187,6 +206,10 @@ async def import_(
     choices.update(dict.fromkeys(keep_current, "current"))
     if incomplete := [match for match in columns if "=" not in match]:
         raise click.UsageError(f"--column {incomplete[0]!r}: write it like Message=text")
+    rows_and_names = [pair.partition("=") for pair in pairs]
+    for row, equals, name in rows_and_names:
+        if not (row.isdecimal() and equals):
+            raise click.UsageError(f"--pair {row + equals + name!r}: write it like 7=NAME, or 7=")
     matches = (match.rpartition("=") for match in columns)
     read_changes = partial(
         store.plan_import,
@@ -202,7 +225,10 @@ async def import_(
         overwrite=overwrite,
         source=source,
         remove=remove,
-        moves=not keep,
+        moves=move if move or keep else None,
+        pairs={int(row): name for row, _, name in rows_and_names},
+        resume=resume,
+        everybody=everybody,
         by=given["by"],
         next_period=next_period,
         progress=_reporter("checked"),
@@ -341,8 +367,10 @@ def _print_summary(plan: ChangePlan, *, is_complete: bool) -> None:
         click.echo(f"not in this export, and still sending: {', '.join(shown)}", err=True)
     if more := kept[_ABSENT_ROWS_SHOWN:]:
         click.echo(f"and {len(more)} more; -w json lists them all", err=True)
-    for name in plan.moved:
-        click.echo(f"move {name}: a new row has its message; to send both, add --keep", err=True)
+    for pair in plan.pairs:
+        click.echo(f"row {pair.row} ({pair.label}) is {pair.name or 'a new push'}", err=True)
+    for name in (change.name for change in plan.changes if change.stays_paused):
+        click.echo(f"{name} stays paused; to resume it, add --resume {name}", err=True)
     for name in plan.removed:
         click.echo(f"remove {name}")
 
@@ -351,7 +379,8 @@ def _print_changes(plan: ChangePlan, form: Format) -> None:
     created = sum(change.is_new for change in plan.changes)
     changed = len(plan.changes) - created
     print_note(form, lambda: _print(plan, form))
-    print_note(form, f"{created} to create, {changed} to change, {plan.unchanged} unchanged")
+    counts = f"{created} to create, {changed} to change, {plan.unchanged} unchanged"
+    print_note(form, counts + (f", {plan.skipped} skipped" if plan.skipped else ""))
 
 
 def _print(plan: ChangePlan, form: Format) -> None:
@@ -373,6 +402,8 @@ def _print(plan: ChangePlan, form: Format) -> None:
         click.echo(f"warning: {warning}", err=True)
     for bad in plan.bad_rows:
         click.echo(str(bad), err=True)
+        if bad.option and plan.what == "import":
+            click.echo(f"to import it as it is, add --{bad.option} {bad.name}", err=True)
     if any(bad.error == NO_FUNCTION for bad in plan.bad_rows):
         click.echo("to choose the function, add --job FUNCTION", err=True)
 

@@ -107,7 +107,7 @@ def test_an_ignored_column_may_have_merged_cells_and_rows_of_its_own(store):
         (SHEET, {"columns": COLUMNS | {"Nachricht": "body"}}, "usual columns are count, text, to"),
         (SHEET, {"columns": COLUMNS | {"Uhrzeit": "date"}}, "as 'Datum' and 'Uhrzeit'"),
         (SHEET, {"columns": COLUMNS | {"Nachricht": ""}}, "push needs a value for text"),
-        (SHEET + "Mittagstisch;6.3.2098;9:00;Tee", {}, "row 3 has the same Kampagne; choose more"),
+        (SHEET + SHEET.splitlines()[-1], {}, "row 3 has the same cells; delete one"),
         (SHEET + ";6.3.2098;9:00;Tee", {}, "row 4: Kampagne must be filled in"),
     ],
 )
@@ -184,6 +184,58 @@ def test_usual_headings_need_no_matching(store, headings, cells):
 def test_an_unclear_day_is_refused(store, headings, cells, cause):
     with pytest.raises(Misuse, match=cause):
         load(store, f"name,{headings},Time,Text\na,{cells},9:00,Hi", job="push")
+
+
+@pytest.mark.parametrize(
+    ("heading", "default", "zone"),
+    [
+        ("Time (EST)", "UTC", "America/New_York"),
+        ("Time (EST)", "America/Toronto", "America/Toronto"),
+        ("Send time CET", "UTC", "Europe/Berlin"),
+        ("Uhrzeit [Berlin]", "UTC", "Europe/Berlin"),
+        ("Time (New York time)", "UTC", "America/New_York"),
+        ("Time in Asia/Kolkata", "Asia/Kolkata", "Asia/Kolkata"),
+        ("Time (Z)", "Europe/Berlin", "UTC"),
+        ("Time (GMT+2)", "Europe/Berlin", "Etc/GMT-2"),
+        ("Time (UTC+5:30)", "Asia/Kolkata", "Asia/Kolkata"),
+        ("Time (CST)", "America/Chicago", "America/Chicago"),
+        ("Send time", "Europe/Berlin", "Europe/Berlin"),
+    ],
+)
+def test_a_zone_in_a_heading_is_used(store, heading, default, zone):
+    sheet = f"name,Date,{heading},Text\na,2098-07-05,9:00,Hi"
+    plan = load(store, sheet, job="push", zone=default)
+    assert store.list()[0].schedule.rule == Once(parse_time("2098-07-05T09:00", zone), zone)
+    assert [warning.split()[-1] for warning in plan.warnings] == [zone] * (zone != default)
+    assert load(store, sheet, zone="Asia/Tokyo").unchanged == 1
+
+
+@pytest.mark.parametrize("label", ["CST", "IST", "BST", "UTC+5:30"])
+def test_an_unclear_zone_in_a_heading_is_refused_unless_the_row_has_one(store, label):
+    sheet = f"name,Date,Time ({label}),Text,Zone\na,2098-07-05,9:00,Hi,"
+    with pytest.raises(Misuse, match="cannot tell which time zone"):
+        load(store, sheet, job="push")
+    assert load(store, sheet + "Asia/Kolkata", job="push").changes
+
+
+def test_a_sheet_remembers_its_date_order_until_a_file_shows_another(store):
+    sheet = "name,job,date,time,text\na,push,4/5/2098,9:00,Hi"
+    load(store, sheet, dates="mdy")
+    plan = load(store, sheet)
+    assert plan.unchanged == 1
+    assert plan.warnings == ("dates are read as month/day/year, as before in this sheet",)
+    with pytest.raises(Misuse, match="ambiguous day and month"):
+        load(store, sheet, "other")
+    load(store, sheet.replace("4/5", "24/5"))
+    assert load(store, sheet).changes[0].cells[0].after == "2098-05-04"
+
+
+def test_an_import_counts_only_the_rows_that_it_changes(store):
+    sheet = "Title,Date,Time,Text\nA,2098-03-05,9:00,Hi\nB,2098-03-06,9:00,Ho"
+    load(store, sheet, job="push", name_from=["Title"])
+    plan = load(store, sheet.replace("Hi", "Hey") + "\nC,2001-03-06,9:00,Old", dates="dmy")
+    assert (len(plan.changes), plan.unchanged, plan.skipped) == (1, 1, 1)
+    assert next(iter(store.actions())).count == 1
 
 
 def test_the_stored_format_is_stable():

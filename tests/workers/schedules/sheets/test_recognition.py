@@ -136,9 +136,25 @@ def test_an_encoding_is_offered_only_to_the_sheet_that_had_it(store):
     assert (other.encoding, other.layout) == ("", None)
 
 
-def test_rows_with_one_time_are_told_apart_by_their_shortest_cells(store):
+def test_rows_with_one_time_do_not_change_the_identifying_columns(store):
     text = "Date,Time,Text,Deep link\n2031-03-10,9:00,Hot tea,a\n2031-03-10,9:00,Hot soup,b"
-    assert recognize(text).layout.name_from == ("Date", "Time", "Deep link")
+    assert recognize(text).layout.name_from == ("Date", "Time")
+
+
+def test_a_file_inherits_nothing_that_contradicts_its_columns(store):
+    columns = {"Copy": "text", "Name": ""}
+    text = "Date,Time,Copy,Name\n2031-03-10,9:00,Tea,Ann"
+    load(store, text, job="push", columns=columns, name_from=["Date", "Time", "Copy"])
+    named = recognize("Name,Date,Time,Copy\nsoup,2031-04-10,9:00,Soup").layout
+    assert (named.name_from, named.columns) == ((), {"Copy": "text"})
+    layout = recognize("Name,Date,Time,Copy,Text\n,2031-04-10,9:00,Draft,Soup").layout
+    assert (layout.name_from, layout.columns) == (("Date", "Time"), {})
+
+
+def test_a_file_resembles_the_sheet_of_its_skipped_push(store):
+    text = "Date,Time,Text\n2031-03-10,9:00,Tea"
+    store.skip(load(store, text, job="push", name_from=["Date", "Time"]).changes[0].name)
+    assert recognize(text.replace("9:00", "10:00")).is_doubtful
 
 
 def test_a_file_with_coords_own_headings_borrows_no_layout(store):

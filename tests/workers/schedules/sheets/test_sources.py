@@ -176,7 +176,7 @@ def test_the_words_of_the_form_are_accepted(store):
 
 @pytest.mark.parametrize(
     ("heading", "column"),
-    [("Txet", "text"), ("Time zoen", "zone"), ("Pause", "paused"), ("Time (Berlin)", "time")],
+    [("Txet", "text"), ("Time zoen", "zone"), ("Pause", "paused"), ("Time (local)", "time")],
 )
 def test_a_misspelled_column_is_not_taken_for_notes(store, heading, column):
     with pytest.raises(Misuse, match=f"write {column},"):

@@ -129,3 +129,19 @@ def test_an_export_escapes_control_characters_only_on_a_terminal(coord, monkeypa
     coord("schedule", "export", "terminal.csv")
     assert b"Tea\x07" in Path("plain.csv").read_bytes()
     assert rb"Tea\x07" in Path("terminal.csv").read_bytes()
+
+
+def test_a_changed_row_without_a_name_needs_an_option(coord):  # noqa: F811
+    def load(time, *options, code=0):
+        Path("p.csv").write_text(f"date,time,args.text\n2098-03-04,{time},Tea\n")
+        layout = ("--job", "push", "--name-from", "date", "--name-from", "time")
+        return coord("schedule", "import", "p.csv", "--yes", *layout, *options, code=code)
+
+    load("9:00")
+    (name,) = (row["name"] for row in coord.json("schedule", "list"))
+    coord("schedule", "pause", name)
+    assert "accept that with --move" in load("10:00", code=2)
+    assert "0 to create, 1 to change" in load("10:00", "--move")
+    assert "paused: 'true' -> ''" in load("11:00", "--pair", f"2={name}", "--resume", name)
+    assert "write it like 7=NAME" in load("12:00", "--pair", name, code=2)
+    assert "1 to create" in load("12:00", "--keep")
