@@ -5,7 +5,7 @@ import { badge, emptyText, facts, keepFocus, pageHeader, section, table } from "
 import { keyLink, valueText } from "./coordination.js";
 import { formValues, h } from "./dom.js";
 import { draftPlace } from "./drafts.js";
-import { formatNumber, sentence } from "./format.js";
+import { formatNumber } from "./format.js";
 import { confirmPlan } from "./plan_dialog.js";
 import { settingHistory } from "./setting_history.js";
 import { listLink } from "./shell.js";
@@ -60,7 +60,7 @@ export function settingView(data, tools) {
 
 /** @param {Schemas["SettingRow"]} setting */
 export const problemText = ({ problem, is_rejected: isRejected }) =>
-  h("span", { class: "problem dot", "data-state": isRejected ? "rejected" : "warning" }, sentence(problem));
+  h("span", { class: "problem dot", "data-state": isRejected ? "rejected" : "warning" }, problem[0].toUpperCase() + problem.slice(1));
 
 const storedValue = ({ value }) =>
   h("pre", { tabindex: 0 }, value ? valueText(value) : "No value is stored, so programs use their defaults.");
