@@ -28,7 +28,7 @@ NOT_STORED = (
     "jobs.calls.new_job", "jobs.operations.bulk_enqueue", "doctor.failed_pushes",
     "flows.suspensions.SuspendedGroup",
     # Only kept in memory.
-    "jobs.lifecycle.error_kinds.RetryKinds",
+    "jobs.lifecycle.error_kinds.RetryKinds", "flows.dead_children",
     "jobs.fields.owners.Spawner", "jobs.operations.shared_spawns", "jobs.operations.stop_reach",
     "jobs.waiting_rows", "jobs.operations.row_cancellation", "app.operations.LocalScheduleChange",
     "app.operations._ScheduleChange", "outbox.steps", "outbox.rows.Row",
@@ -36,7 +36,7 @@ NOT_STORED = (
     "jobs.queries.error_groups", "pipelines.review", "pipelines.items.comparison",
     # Parts of records, which are only read.
     "doctor.celery_backlogs", "pipelines.repair._PauseSettings",
-    "jobs.fields.type_notes._Root",
+    "jobs.fields.type_notes._Root", "jobs.operations.last_attempts",
     "pipelines.run._Outline", "pipelines.overlap_lock", "steward.failing_jobs",
     "gates.condition_reads", "schedules.queries.due_times", "pipelines.gating.outdated",
     "pipelines.retries", "gates.run_reads", "pipelines.dependents",
