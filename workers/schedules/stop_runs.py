@@ -12,6 +12,7 @@ so that a person can continue the run; see `scheduler.spawned_jobs`.
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 from coord.errors import CoordError, MaybeDone, Refused
 from coord.recipes.errors import Contended
@@ -151,13 +152,19 @@ def _order_stop_requests(
 
 
 async def stop_or_report_runs(
-    context: EditContext, stopped: Mapping[str, int], by: str, *, stop: bool
+    context: EditContext,
+    stopped: Mapping[str, int],
+    by: str,
+    *,
+    stop: bool,
+    removed_pushes: Sequence[str] = (),
 ) -> dict[str, list[str]]:
     """Stop the runs of edited schedules if `stop` is set; return warnings by schedule.
 
     Without `stop`, the warnings describe the work that continues. `stopped` maps a paused or
     removed schedule to 0, and a corrected schedule to the revision of the correction. Runs that
-    started after a correction are not stopped.
+    started after a correction are not stopped. If a person has removed the single pushes
+    `removed_pushes`, their own jobs are cancelled even without `stop`, unless they have started.
 
     Raises:
         MaybeDone: stopping the runs failed, although the edits were saved.
@@ -172,6 +179,8 @@ async def stop_or_report_runs(
             return {
                 name: [counts.warning] for name, counts in counts_by_name.items() if counts.warning
             }
+        if is_person(by):
+            await _cancel_waiting_pushes(context, removed_pushes, by)
         # A program may remove thousands one by one, and should not search the queues for each.
         wanted = dict.fromkeys(names, ALL_RUNS)
         jobs = await sample_started(context.job_space, wanted) if names and is_person(by) else {}
@@ -184,6 +193,19 @@ async def stop_or_report_runs(
             raise MaybeDone(failure) from error
         warnings = [[failure] for _ in names]
     return {name: texts for name, texts in zip(names, warnings, strict=True) if texts}
+
+
+async def _cancel_waiting_pushes(context: EditContext, names: Sequence[str], by: str) -> None:
+    """Cancel the scheduled runs of some single pushes that no worker has started yet."""
+    unfinished = await with_each(names, partial(read_unfinished_runs, context.job_space))
+    waiting = {
+        name: run.number
+        for name, runs in zip(names, unfinished, strict=True)
+        for run in runs
+        if run.state == "waiting" and run.cause in (Cause.DUE, Cause.BUFFERED)
+    }
+    if waiting:
+        await stop_runs(context, waiting, by)
 
 
 async def _select_runs_before(context: EditContext, name: str, revision: int) -> int:

@@ -52,6 +52,7 @@ from coord.workers.schedules.edits.edits import (
     EditContext,
     report_warnings,
 )
+from coord.workers.schedules.edits.repeated_sends import due_of_single_push
 from coord.workers.schedules.manual_runs.run_arguments import Day
 from coord.workers.schedules.stop_runs import stop_or_report_runs, stop_runs
 from coord.workers.timetable.intervals import read_fired
@@ -165,7 +166,7 @@ class Actions:
         report_warnings(name, work.plans[name].warnings, warn)
         await self._record_removals(work)
         stopped = self._select_runs_to_stop(work, [name], stop=stop)
-        run_warnings = await stop_or_report_runs(self.context, stopped, self.author.by, stop=stop)
+        run_warnings = await self._stop_or_report_runs(work, stopped, stop=stop)
         report_warnings(name, run_warnings.get(name, ()), warn)
         return revision
 
@@ -384,7 +385,7 @@ class Actions:
             if not (stop and self.stops_corrected_runs and warning.endswith(OLD_RUNS))
         ]
         try:
-            run_warnings = await stop_or_report_runs(self.context, stopped, author.by, stop=stop)
+            run_warnings = await self._stop_or_report_runs(work, stopped, stop=stop)
             warnings += [f"{name}: {text}" for name in run_warnings for text in run_warnings[name]]
         except MaybeDone as error:
             failed |= dict.fromkeys(stopped, error)
@@ -400,6 +401,21 @@ class Actions:
         reconciler = Reconciler(self.context.client, self.context.places.space, self.activity)
         await with_each(
             removed_names, lambda name: reconciler.replaced("schedule", name, self.author.by)
+        )
+
+    async def _stop_or_report_runs(
+        self, work: ActionWork, stopped: Mapping[str, int], *, stop: bool
+    ) -> dict[str, list[str]]:
+        removed_pushes = [
+            name
+            for name, plan in work.plans.items()
+            if name in stopped
+            and plan.before
+            and not plan.after
+            and due_of_single_push(plan.before)
+        ]
+        return await stop_or_report_runs(
+            self.context, stopped, self.author.by, stop=stop, removed_pushes=removed_pushes
         )
 
     def _select_runs_to_stop(

@@ -29,6 +29,7 @@ from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import ScheduleChanged, UnknownSchedule
+from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.stored_fields import level_of
@@ -132,6 +133,7 @@ class EditAuthor:
     rolls_back: str = ""
     next_period: bool | None = False
     sends_again: bool = False
+    is_person: bool = False  # set by `with_user`
     guards: tuple[Compare, ...] = ()
     source: str | None = None
     layout: SheetLayout | None = None
@@ -362,7 +364,8 @@ class EditContext:
     async def with_user(self, author: EditAuthor) -> EditAuthor:
         """Return the author with the logged-in user, or else the user of this process."""
         user = await user_of(self.client)
-        return evolve(author, user=user, by=author.by or ("" if user else this_person()))
+        by = author.by or ("" if user else this_person())
+        return evolve(author, user=user, by=by, is_person=is_person(author.by))
 
     async def _orphans_unfinished_run(self, old: Schedule, new: Schedule) -> bool:
         """Tell whether an edit excludes an unfinished run's day, or changes its one-time date."""
@@ -462,7 +465,11 @@ class EditContext:
         if new is not None and spec:
             check_known(spec.value, Schedule, f"schedule {name!r}")
         state = after_edit(old, old_state, new, now, occurrences)
-        state = msgspec.structs.replace(state, _next_send=next_send)
+        state = msgspec.structs.replace(
+            state,
+            _next_send=next_send,
+            _is_removed_by_person=new is None and author.is_person and not author.is_declared,
+        )
         miss_ops = list[TxnOp]()
         if old and old_state:
             state, miss_ops = await self._record_dropped_times(old, new, old_state, state)
