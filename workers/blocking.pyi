@@ -792,7 +792,7 @@ class ScheduleStore:
     ) -> StartedId:
         """Start the spawned jobs that a stop has held back, even if the schedule is paused."""
     def correct_run(self, name: str, run: str = ..., *, by: str = ...) -> StartedId:
-        """Repeat a stopped run with the current settings, only for the recipients that it missed."""
+        """Repeat a stopped or partly failed run with the current settings, only for the rest."""
     def runs(self, name: str, limit: int = ...) -> tuple[RunRecord, ...]:
         """Return the last `limit` runs of a schedule with their states, in the order of starting."""
     def intervals(

@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 from attrs import evolve, frozen
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import Refused
@@ -31,13 +32,17 @@ from coord.workers.schedules.bulk_actions.occurrence_actions import (
     OccurrenceAction,
     OccurrenceResult,
 )
-from coord.workers.schedules.edits.repeated_sends import describe_repeat, read_repeated_runs
+from coord.workers.schedules.edits.repeated_sends import (
+    UnknownRecipients,
+    describe_repeat,
+    read_repeated_runs,
+)
 from coord.workers.schedules.manual_runs.continuations import (
     find_outdated_version,
     why_not_correctable,
 )
 from coord.workers.schedules.manual_runs.run_arguments import span
-from coord.workers.schedules.manual_runs.single_run import RepairLine, ResumeLine
+from coord.workers.schedules.manual_runs.single_run import RepairLine, RestLine, ResumeLine
 from coord.workers.schedules.message import text_of
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import Backfill, Schedule
@@ -65,6 +70,7 @@ class RunDetails(msgspec.Struct, frozen=True):
     """What a plan starts, so that a page can tell whether a worker would run it.
 
     `arguments` are those of the job, without secrets. `dues` are the times of a period's runs.
+    `is_partly_sent` means that the push goes to everybody only with `again`.
     """
 
     runs: str
@@ -72,6 +78,7 @@ class RunDetails(msgspec.Struct, frozen=True):
     zone: str
     arguments: dict[str, Any] = {}
     dues: Sequence[datetime] = ()
+    is_partly_sent: bool = False
 
 
 @frozen
@@ -110,17 +117,28 @@ def describe_time(time: datetime, now_unix_ms: int) -> str:
     return f"{describe_day(time, now_unix_ms)}, {clock} {time:%Z}"
 
 
+def describe_unknown_recipients(error: UnknownRecipients) -> str:
+    """Return the refusal of a dialog in which a person can choose everybody instead."""
+    return f"{error.reason}. Continue its last run instead, or choose everybody below."
+
+
 async def plan_run(store: ScheduleStore, name: str, **options: Any) -> Plan:
     """Plan `store.run`. `prepared` is the scheduled time to pass as `due`, or None."""
     keys = store.places.spec(check_name("schedule", name)), store.places.state(name)
     conditions = await read_conditions(store.client, *keys)
     listed = await store.find(name)
     schedule = listed.schedule
-    purpose, *remarks = await store.plan_run(name, **options)
+    arguments = redacted(schedule.job.args, full=True)
+    details = RunDetails(schedule.runs, schedule.queue, schedule.rule.zone, arguments)
+    question = f"Run {describe_schedule(schedule)} now?"
+    try:
+        purpose, *remarks = await store.plan_run(name, **options)
+    except UnknownRecipients as error:
+        details = replace(details, is_partly_sent=True)
+        return Plan(question=question, refusal=describe_unknown_recipients(error), details=details)
     due = purpose.due if isinstance(purpose, RepairLine) and purpose.due else options.get("due")
     now_unix_ms = store.timer.now_unix_ms()
     runs = await store.runs(name)
-    question = f"Run {describe_schedule(schedule)} now?"
     rows = [Change("Starts", None, schedule.runs)]
     if due:
         first, last = span(due, schedule.rule.zone)
@@ -134,6 +152,9 @@ async def plan_run(store: ScheduleStore, name: str, **options: Any) -> Plan:
         f"The schedule {describe_sending(schedule)} as soon as a worker can run it{despite}.",
         f"{purpose[0].upper()}{purpose[1:]}.",
     ]
+    if rest := next((line for line in remarks if isinstance(line, RestLine)), None):
+        remarks.remove(rest)
+        effects[1] = f"{rest[0].upper()}{rest[1:]}."
     if rows[0].before == "done":
         effects.append("This run has succeeded. Anything that it sent is sent a second time.")
     repeated = [run for run in runs if not due or first <= run.due_unix_ms <= last][-1:]
@@ -148,14 +169,13 @@ async def plan_run(store: ScheduleStore, name: str, **options: Any) -> Plan:
         ]
     # If a colleague has requested a run meanwhile, that may be the one that this person wanted.
     requested = [fired.number for fired in await store.firings(name) if fired.firing.is_requested]
-    arguments = redacted(schedule.job.args, full=True)
     return Plan(
         question=question,
         rows=rows,
         effects=effects,
         warnings=[*map(str, remarks)],
-        details=RunDetails(schedule.runs, schedule.queue, schedule.rule.zone, arguments),
-        targets=(listed.revision, requested[-1:]),
+        details=replace(details, is_partly_sent=rest is not None),
+        targets=(listed.revision, requested[-1:], rest is None),
         conditions=conditions,
         prepared=due,
     )

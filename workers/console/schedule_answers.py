@@ -10,19 +10,31 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from coord.workers.console.operation import JsonObject
+from coord.workers.console.schedule_titles import ScheduleTitles
 from coord.workers.formatting.redaction import redacted
 from coord.workers.formatting.schedule_text import gap_changes, rule_words
 from coord.workers.jobs.families.counts import RunProgress
+from coord.workers.jobs.families.membership import is_run_key, parse_run_key
+from coord.workers.jobs.queries.descendants import find_branch
+from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunStatus, due_text
+from coord.workers.jobs.states import State
 from coord.workers.json_form import as_json
 from coord.workers.reconcile.merge import same
+from coord.workers.schedules.manual_runs.continuations import Remedy, read_remedies
 from coord.workers.schedules.pauses.gaps import with_gaps
 from coord.workers.schedules.schedule import Cause, Edit, Rule, Schedule
-from coord.workers.schedules.scheduler.runs import RunRecord
+from coord.workers.schedules.scheduler.runs import RunRecord, read_runs_of
+from coord.workers.schedules.scheduler.spawned_jobs import with_progress
 from coord.workers.schedules.settings import MAPPINGS, shown_settings
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.timetable.intervals import read_fired
 from coord.workers.timetable.times import dues, iso
 
 NEXT_TIMES = 10
+
+_SCHEDULE_TAG = "schedule:"
 
 
 class ScheduleRun(msgspec.Struct):
@@ -205,3 +217,41 @@ def _flatten_settings(schedule: Schedule) -> dict[str, Any]:
             f"{name}.{key}": nested_value for key, nested_value in settings.pop(name, {}).items()
         }
     return settings
+
+
+class ScheduleOfJob(msgspec.Struct):
+    """The schedule that has started a job or one of its ancestors.
+
+    If the schedule's own job has succeeded, `run_state` also considers the jobs that it spawned.
+    `remedies` are as in the list of runs.
+    """
+
+    name: str
+    title: str
+    run_state: RunStatus | None = None
+    remedies: list[Remedy] = []
+
+
+async def read_schedule_of_job(
+    store: ScheduleStore, status: JobStatus, tags: list[str]
+) -> ScheduleOfJob | None:
+    """Return the schedule that a job's tags name; None if there is none."""
+    name = next(
+        (tag.removeprefix(_SCHEDULE_TAG) for tag in tags if tag.startswith(_SCHEDULE_TAG)), ""
+    )
+    if not name:
+        return None
+    schedule = ScheduleOfJob(name, (await ScheduleTitles(store).read([name])).get(name, name))
+    branch = find_branch(status) if status.state is State.DONE else None
+    if branch is None or branch.ancestors or not is_run_key(branch.family):
+        return schedule
+    job_space = store.job_space
+    name, number = parse_run_key(branch.family)
+    with if_permitted():
+        fired_runs = await read_fired(job_space.client, job_space.places, name, number - 1)
+        own = [fired for fired in fired_runs if fired.number == number]
+        runs = await with_progress(job_space, name, await read_runs_of(job_space, name, "UTC", own))
+        for run in runs:
+            schedule.run_state = run.state
+            schedule.remedies = (await read_remedies(job_space, name, runs)).get(str(run.id), [])
+    return schedule

@@ -9,7 +9,12 @@ import msgspec
 from attrs import evolve
 
 from coord.workers.actions.plan import Plan
-from coord.workers.actions.schedule_runs import describe_resend, describe_sending, describe_time
+from coord.workers.actions.schedule_runs import (
+    describe_resend,
+    describe_sending,
+    describe_time,
+    describe_unknown_recipients,
+)
 from coord.workers.console.schedule_answers import (
     ChangedSetting,
     ScheduleRun,
@@ -22,7 +27,11 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.run_info import INCOMPLETE, local_time
 from coord.workers.schedules.bulk_actions.action_plans import Planned
 from coord.workers.schedules.edits.edits import OLD_RUNS
-from coord.workers.schedules.edits.repeated_sends import describe_next_send, due_of_single_push
+from coord.workers.schedules.edits.repeated_sends import (
+    UnknownRecipients,
+    describe_next_send,
+    due_of_single_push,
+)
 from coord.workers.schedules.manual_runs.overdue import STEWARD_DELAY_MS
 from coord.workers.schedules.message import details_of, text_of
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
@@ -112,11 +121,13 @@ class ChangeDetails(ActionPreview):
     `repeats` means that `next_period` makes a difference. `outdated_run` is the run that the
     option `resend` would replace, and `resends` tells whether the plan does so.
     `outdated_jobs` is the number of spawned jobs that still wait with the old arguments.
+    With `is_partly_sent`, a push goes to everybody again only if `next_period` is false.
     """
 
     outdated_run: ScheduleRun | None = None
     resends: bool = False
     outdated_jobs: int = 0
+    is_partly_sent: bool = False
 
 
 async def plan_changes(
@@ -138,6 +149,11 @@ async def plan_changes(
     ]
     details = ChangeDetails(**msgspec.structs.asdict(await build_preview(store, plans, given)))
     targets = {plan.name: plan.target for plan in plans if plan.target}
+    details.is_partly_sent = any(plan.sends_to for plan in plans)
+    if len(plans) == 1 and isinstance(error := plans[0].error, UnknownRecipients):
+        details.repeats = True
+        details.is_partly_sent = True
+        return Plan(question=question, refusal=describe_unknown_recipients(error), details=details)
     if not targets:
         return Plan(question=question, refusal="Nothing would change.", details=details)
     details.repeats |= any(

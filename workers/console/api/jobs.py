@@ -37,6 +37,7 @@ from coord.workers.console.responses import (
     event_stream,
     server_event,
 )
+from coord.workers.console.schedule_answers import ScheduleOfJob, read_schedule_of_job
 from coord.workers.doctor.failed_pushes import read_push_time
 from coord.workers.formatting.job_rows import JobRow, job_row
 from coord.workers.formatting.job_text import attempts_of, when
@@ -165,6 +166,7 @@ class JobDetails(JobDescription):
     pipeline: JsonObject | None
     objection: str
     failed_push_unix_ms: int | None
+    schedule: ScheduleOfJob | None
     can: list[Action]
 
 
@@ -351,6 +353,7 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
         "failed_push_unix_ms": await read_push_time(console.jobs.job_space, status)
         if is_dead
         else None,
+        "schedule": await read_schedule_of_job(console.schedules, status, details["tags"]),
         "can": can,
     }
 

@@ -24,6 +24,7 @@ from coord.workers.console.schedule_answers import ScheduleRun
 from coord.workers.formatting.redaction import redacted
 from coord.workers.formatting.run_text import backfill_text, due_lines
 from coord.workers.jobs.interfaces import JobClient
+from coord.workers.schedules.manual_runs.continuations import Remedy, read_remedies
 from coord.workers.schedules.scheduler.stored_form import decode_backfill
 from coord.workers.timetable.days import date_of, days_from
 
@@ -148,10 +149,15 @@ class BackfillProgress(msgspec.Struct):
 
 
 class ScheduleRuns(msgspec.Struct):
-    """The last runs of a schedule, oldest first, and any unfinished backfill."""
+    """The last runs of a schedule, oldest first, and any unfinished backfill.
+
+    `remedies` says, by the ID of an incomplete run, which of its jobs `continue-run` can start.
+    It includes "corrected" if `correct-run` can send an edited text to the rest.
+    """
 
     runs: list[ScheduleRun]
     backfill: BackfillProgress | None
+    remedies: dict[str, list[Remedy]]
 
 
 class ChangedSchedule(msgspec.Struct):
@@ -174,7 +180,9 @@ async def list_runs(request: Request, name: Name, limit: RunsLimit = PAGE_RUNS) 
     # Read the backfill first. If it has ended, the runs that are read next include all of its runs.
     if backfill := await store.get_backfill(name):
         progress = BackfillProgress(text=backfill_text(backfill), **redacted(backfill, full=True))
-    return ScheduleRuns([*map(ScheduleRun.of, await store.runs(name, limit))], progress)
+    runs = await store.runs(name, limit)
+    remedies = await read_remedies(store.job_space, name, runs)
+    return ScheduleRuns([*map(ScheduleRun.of, runs)], progress, remedies)
 
 
 @operation("GET /schedules/{name}/grid")

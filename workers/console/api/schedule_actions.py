@@ -300,7 +300,7 @@ async def continue_run(
 
 
 class RunCorrection(Body, frozen=True):
-    """The ID of a stopped run; by default, the last that has spawned jobs."""
+    """The ID of a stopped or partly failed run; by default, the last that has spawned jobs."""
 
     run: str = ""
 
@@ -313,7 +313,7 @@ async def _plan_correction(request: Request, name: str, body: RunCorrection) -> 
 async def correct_run(
     request: Request, name: Name, body: RunCorrection, plan: Plan | None = None
 ) -> StartedRun:
-    """Repeat a stopped run with the current settings, only for the recipients that it missed."""
+    """Repeat a stopped or partly failed run with the current settings, only for the rest."""
     console = console_of(request)
     run_id = await console.schedules.correct_run(
         name, plan.prepared if plan else body.run, by=console.user

@@ -67,6 +67,7 @@ from coord.workers.schedules.edits.history import (
     settings_versions,
     version_before,
 )
+from coord.workers.schedules.edits.repeated_sends import UnknownRecipients
 from coord.workers.schedules.manual_runs.single_run import RepairLine
 from coord.workers.schedules.message import details_of, text_of
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
@@ -88,6 +89,7 @@ from coord.workers.schedules.settings import (
 )
 from coord.workers.schedules.stop_runs import stop_or_report_runs
 from coord.workers.schedules.store import Listed, ScheduleStore, Summary
+from coord.workers.schedules.store_methods.edits import Preview
 from coord.workers.timetable.days import due_days, month_of
 from coord.workers.timetable.times import iso
 
@@ -168,7 +170,8 @@ class ScheduleEdit(ReasonAndRevision, frozen=True):
     By default, an occurrence that has already run does not run again at its new time. The
     exceptions are one-time rules, an `every` below a day, and a different function. Set
     `next_period` to false to run the occurrence again. Set it to true to prevent that in these
-    cases too; a new date in `at` still runs.
+    cases too; a new date in `at` still runs. A single push that was stopped halfway goes only to
+    the rest at its new time, unless `next_period` is false.
     """
 
     settings: Settings = msgspec.field(default_factory=dict)
@@ -766,7 +769,7 @@ async def _plan_one(
 ) -> Plan:
     """Return the plan for one schedule, which `question` names as "{}"; see `plan_changes`."""
     store = console_of(request).schedules
-    if planned.error is not None:
+    if planned.error is not None and not isinstance(planned.error, UnknownRecipients):
         raise planned.error
     if revision not in (None, planned.revision):
         raise ScheduleChanged(planned.name, planned.revision)
@@ -861,7 +864,10 @@ async def _build_preview(
     catalog = await read_request_catalog(request) if edit.settings or edit.unset else Catalog()
     edited = _apply_edit(name, stored or template, catalog, edit)
     check_schedule(edited)
-    preview = await console.schedules.preview(stored, edited, next_period=edit.next_period)
+    try:
+        preview = await console.schedules.preview(stored, edited, next_period=edit.next_period)
+    except UnknownRecipients as error:  # the person chooses when saving
+        preview = Preview(edited, (error.reason,), "")
     edited = preview.schedule
     now_unix_ms = console.schedules.timer.now_unix_ms()
     return EditPreview(

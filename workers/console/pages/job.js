@@ -22,7 +22,7 @@ import { argumentRows, giveUpButton } from "./questions.js";
 import { planButton } from "./plan_dialog.js";
 import { resumeButton } from "./queues.js";
 import { unsentLink } from "./schedule_parts.js";
-import { resumeButtons, runProgress } from "./run_progress.js";
+import { remedyButtons, resumeButtons, runProgress } from "./run_progress.js";
 import { startDraft, startForm } from "./start_form.js";
 import { journal } from "./journal.js";
 
@@ -52,7 +52,8 @@ export function view(job, { query }, { refresh, go, draw }) {
   const args = (job.job ?? ending)?.args;
   const isWorking = !ending && job.descendants?.running > 0;
   const ownState = job.journal?.is_suspended && job.state === "later" ? "suspended" : job.state;
-  const state = isWorking && ownState === "later" ? "held" : ownState;
+  const { schedule } = job;
+  const state = schedule?.run_state ?? (isWorking && ownState === "later" ? "held" : ownState);
   const actionFor = (action) =>
     planButton(
       action === "cancel" && ending ? "Stop spawned jobs" : LABELS[action],
@@ -64,7 +65,6 @@ export function view(job, { query }, { refresh, go, draw }) {
         onDone: (response) => (action === "delete" && !response.refused.length ? go("/jobs") : refresh()),
       },
     );
-  const schedule = job.tags.find((tag) => tag.startsWith(SCHEDULE_TAG))?.slice(SCHEDULE_TAG.length);
   const due = job.failed_push_unix_ms;
   const unsent = due && { first_unix_ms: due, last_unix_ms: Math.max(due, ending?.ended_unix_ms ?? 0) };
   const isCancelled = isCleanlyCancelled(job);
@@ -80,7 +80,7 @@ export function view(job, { query }, { refresh, go, draw }) {
     facts(
       ["Queue", link(`/queues/${job.queue}`, job.queue)],
       ["Function", job.name && link(`/functions/${encodeURIComponent(job.name)}`, job.name)],
-      ["Schedule", schedule && link(`/schedules/${encodeURIComponent(schedule)}`, schedule)],
+      ["Schedule", schedule && link(`/schedules/${encodeURIComponent(schedule.name)}`, h("bdi", null, schedule.title))],
       [
         "Pipeline",
         job.pipeline && link(`/pipelines/${job.pipeline.id}`, pipelineTitle(/** @type {any} */ (job.pipeline))),
@@ -93,7 +93,7 @@ export function view(job, { query }, { refresh, go, draw }) {
       ["Enqueued", absoluteTime(job.created_unix_ms)],
       ["Last progress", progressText(job.last_progress)],
       ["Reason for cancelling", isCancelled && ending?.cause],
-      ["Tags", tagLinks(job.tags.filter((tag) => tag !== SCHEDULE_TAG + schedule))],
+      ["Tags", tagLinks(job.tags.filter((tag) => tag !== SCHEDULE_TAG + schedule?.name))],
       ["ID", h("code", null, job.id)],
     ),
     cause
@@ -110,7 +110,7 @@ export function view(job, { query }, { refresh, go, draw }) {
       ? section(
           "Jobs that it has started",
           h("p", null, runProgress(job.descendants)),
-          job.spawned && h("p", null, continueButtons(job, schedule, refresh)),
+          job.spawned && h("p", null, continueButtons(job, refresh)),
         )
       : blank(),
     job.state === "later" && job.journal?.waits.length ? blank() : (currentState(job) ?? blank()),
@@ -151,16 +151,11 @@ export function view(job, { query }, { refresh, go, draw }) {
 }
 
 /** The buttons that start spawned jobs again. Those of a run go through its schedule, which knows about repeats. */
-function continueButtons(job, schedule, onDone) {
+function continueButtons({ id, schedule, spawned }, onDone) {
   const options = { style: "small", onDone };
-  return schedule
-    ? resumeButtons(
-        job.spawned,
-        `/api/v1/schedules/${encodeURIComponent(schedule)}/continue-run`,
-        { run: job.id },
-        options,
-      )
-    : resumeButtons(job.spawned, `/api/v1/jobs/${encodeURIComponent(job.id)}/continue`, {}, options);
+  if (schedule) return remedyButtons(schedule, id, schedule.remedies, options);
+  const kinds = ["stopped", "failed", "interrupted"].filter((kind) => spawned[kind] > 0);
+  return resumeButtons(kinds, `/api/v1/jobs/${encodeURIComponent(id)}/continue`, {}, options);
 }
 
 /** Whether a job was cancelled, and its cause is only the reason, without a traceback. */

@@ -30,18 +30,24 @@ export function progressButtons(schedule, run, refresh) {
   const options = { subject: nameOf(schedule), style: "small", onDone: refresh };
   return [
     run.progress.waiting > 0 && stopRunsButton(schedule, refresh),
-    ...resumeButtons(run.progress, `${apiPath(schedule)}/continue-run`, { run: run.id }, options),
-    run.progress.stopped > 0 &&
-      schedule.edited_unix_ms > run.fired_unix_ms &&
-      planButton("Send corrected text", `${apiPath(schedule)}/correct-run`, { run: run.id }, options),
+    ...remedyButtons(schedule, run.id, schedule.activity.remedies[run.id] ?? [], options),
   ];
 }
 
-/** The buttons that start the stopped, failed and interrupted jobs again. */
-export function resumeButtons({ stopped, failed, interrupted }, path, body, options) {
+/** The buttons that complete a scheduled run, for the remedies that the server has listed. */
+export function remedyButtons(schedule, run, remedies, options) {
   return [
-    stopped > 0 && planButton("Continue", path, body, options),
-    failed > 0 && planButton("Retry failed", path, { ...body, failed: true }, options),
-    interrupted > 0 && planButton("Repeat interrupted", path, { ...body, interrupted: true }, options),
+    ...resumeButtons(remedies, `${apiPath(schedule)}/continue-run`, { run }, options),
+    remedies.includes("corrected") &&
+      planButton("Send corrected text", `${apiPath(schedule)}/correct-run`, { run }, options),
+  ];
+}
+
+/** The buttons that start some of the kinds "stopped", "failed" and "interrupted" of jobs again. */
+export function resumeButtons(kinds, path, body, options) {
+  return [
+    kinds.includes("stopped") && planButton("Continue", path, body, options),
+    kinds.includes("failed") && planButton("Retry failed", path, { ...body, failed: true }, options),
+    kinds.includes("interrupted") && planButton("Repeat interrupted", path, { ...body, interrupted: true }, options),
   ];
 }

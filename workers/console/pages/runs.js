@@ -53,14 +53,25 @@ function againButton(schedule, run, refresh) {
   return planButton("Run again", `${apiPath(schedule)}/run`, { due: run.due }, { details, onDone: refresh });
 }
 
+/** Repeats a run that has spawned jobs. Other buttons send only to the rest, so this one says who gets it. */
+function everybodyButton(schedule, run, refresh) {
+  const options = { details: runDetails, onDone: refresh };
+  return planButton("Send to everybody again", `${apiPath(schedule)}/run`, { due: run.due, again: true }, options);
+}
+
 function runTable(schedule, runs, tools) {
+  const { runs: allRuns, remedies } = schedule.activity;
+  const spawns = allRuns.some((run) => run.progress);
   const isFailedPush = (run) =>
     !schedule.pipeline && schedule.expires_ms > 0 && ["failed", "expired"].includes(run.state);
-  const isLatest = (run) => runs.findLast((other) => other.due_unix_ms === run.due_unix_ms) === run;
-  const again = (run) =>
-    isFailedPush(run)
-      ? isLatest(run) && occurrenceButton("send", schedule, run.due_unix_ms, tools)
-      : againButton(schedule, run, tools.refresh);
+  const isLatest = (run) => allRuns.findLast((other) => other.due_unix_ms === run.due_unix_ms) === run;
+  const again = (run) => {
+    if (isFailedPush(run)) return isLatest(run) && occurrenceButton("send", schedule, run.due_unix_ms, tools);
+    if (!spawns || !["done", "stopped", "partly_failed"].includes(run.state))
+      return againButton(schedule, run, tools.refresh);
+    const isTakenOver = !isLatest(run) || remedies[run.id]?.length === 0;
+    return !isTakenOver && everybodyButton(schedule, run, tools.refresh);
+  };
   return table(
     "Newest first",
     [

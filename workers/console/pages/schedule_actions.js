@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 import { chosenName, formatNumber, plural, scheduleLabel } from "./format.js";
 import { confirmPlan, planButton } from "./plan_dialog.js";
 import { isPipeline } from "./schedule_parts.js";
-import { changeDetails, isPaused } from "./schedule_questions.js";
+import { changeDetails, choice, isPaused } from "./schedule_questions.js";
 import { isOverdue, sendWarning } from "./schedule_readiness.js";
 
 const BULK = "/api/v1/bulk/schedules";
@@ -88,7 +88,12 @@ export function runButton(schedule, onDone, style = "") {
   const isUnsent = isOverdue(schedule) || schedule.missed_unix_ms || ["failed", "expired"].includes(last?.state);
   const verb = isUnsent && !isPipeline(schedule.runs) ? "Send" : "Run"; // a resend has one name on all pages
   const subject = nameOf(schedule);
-  const options = { details: runDetails, subject, done: `A run of ${subject} is queued`, style, onDone };
+  let offersAgain = false; // the choice stays, although it changes the plan
+  const details = async (plan) => {
+    offersAgain ||= Boolean(plan.details?.is_partly_sent);
+    return [await runDetails(plan), offersAgain && choice("again", "Send it to everybody again", false)];
+  };
+  const options = { details, subject, done: `A run of ${subject} is queued`, style, onDone };
   return planButton(`${verb} now`, `${apiPath(schedule)}/run`, { repair: true }, options);
 }
 

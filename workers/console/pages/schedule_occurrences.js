@@ -39,7 +39,10 @@ export const outcomeOf = (line) => (line.is_overdue ? "overdue" : line.outcome);
 const isPast = (line) => line.is_overdue || line.outcome === "waiting";
 
 /** A line that waits with a job has started, and is stopped on the job's page instead. */
-const usualActionsOf = (line) => (line.outcome === "waiting" && line.id ? [] : (ROW_ACTIONS[outcomeOf(line)] ?? []));
+function usualActionsOf(line) {
+  if (line.outcome === "stopped") return line.is_single ? ["move"] : []; // it then goes to the rest
+  return line.outcome === "waiting" && line.id ? [] : (ROW_ACTIONS[outcomeOf(line)] ?? []);
+}
 
 const selected = new Map(); // lines by their occurrence, also on other pages of the list
 let filters = "";
@@ -64,7 +67,7 @@ function actionsOf(line) {
     ...usualActionsOf(line),
     ["planned", "done", "unknown"].includes(line.outcome) && !line.is_overdue && "send",
     isUpcoming && line.outcome === "paused" && "skip",
-    isUpcoming && (line.outcome === "skipped" || line.original_unix_ms > 0) && "restore",
+    isUpcoming && (line.outcome === "skipped" || line.is_moved) && "restore",
   ];
 }
 
@@ -144,11 +147,12 @@ async function selectAll({ count }) {
 export function rowButtons(line, page, tools) {
   const isRestorable = line.outcome === "skipped" && !line.note && line.due_unix_ms > Date.now();
   const actions = isRestorable ? ["restore"] : usualActionsOf(line);
-  const isMoved = line.outcome === "planned" && line.original_unix_ms > Date.now() && !line.is_overdue;
+  const isMoved = line.outcome === "planned" && line.is_moved && !line.is_overdue;
   // The line at the old time of a moved run cannot be selected, but can take the run back.
   if (line.outcome === "moved")
     return (
-      line.due_unix_ms > Date.now() &&
+      line.is_moved &&
+      line.moved_to_unix_ms > Date.now() &&
       isSelectable({ ...line, moved_to_unix_ms: 0 }) &&
       button("Restore", tools, () => act("restore", [line], page))
     );
@@ -254,7 +258,7 @@ async function act(action, lines, { zone }) {
     const shown = new Set(plan.details.rejected.map((outcome) => outcome.occurrence));
     const remarks = [
       ...rejections(result.rejected.filter((outcome) => !shown.has(outcome.occurrence))),
-      ...result.warnings.slice(0, 1),
+      ...result.warnings.filter((warning) => !plan.details.warnings.includes(warning)).slice(0, 1),
     ];
     const text = `${plural(result.done.length, "run")} ${ACTIONS[action].done}.`;
     notify([text, ...remarks].join(" "), remarks.length ? "bad" : "good");

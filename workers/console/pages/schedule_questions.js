@@ -108,7 +108,11 @@ export function changeDetails({ details }, { stops = false, mayStopRuns = stops,
         h("p", null, `${plural(leftCount, "schedule")} will not be changed:`),
         list(left, leftCount, (each) => [h("bdi", null, each.title || each.name), `: ${each.why}`]),
       ],
-    details.repeats && choice("next_period", "Do not send an occurrence again if it has already run"),
+    details.is_partly_sent
+      ? choice("next_period", "Only send it to the rest. Clear this to send it to everybody again.", true, {
+          "data-rest": true,
+        })
+      : details.repeats && choice("next_period", "Do not send an occurrence again if it has already run"),
     count > 0 && unendedRuns(details, offersStop || details.resends || details.outdated_jobs > 0),
     details.outdated_jobs > 0 &&
       !offersStop &&

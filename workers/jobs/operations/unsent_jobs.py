@@ -91,11 +91,17 @@ async def _wait_until_idle(job_space: JobSpace, family: str) -> None:
             if not decode_fan_out(kv.value).find_stop(keys, family, stops_by_key)
         )
         if not (awaited := only(resumes) or next(active_fan_outs, None) or only(open_entries)):
-            return
+            break
         prefixes = (awaited.key, keys.stop(family))
         await first_of(
             *(until_changed(client, prefix, reply.revision, prefix=True) for prefix in prefixes)
         )
+    # A correction may have been stopped while it was waiting here itself.
+    for kv in fan_outs.kvs:
+        async with aclosing(_iter_paged_jobs(job_space, decode_fan_out(kv.value))) as jobs:
+            job = await anext(jobs, None)
+        if job and (earlier := _corrected_family(job)):
+            await _wait_until_idle(job_space, earlier)
 
 
 async def _iter_paged_jobs(job_space: JobSpace, fan_out: FanOut) -> AsyncGenerator[Job]:

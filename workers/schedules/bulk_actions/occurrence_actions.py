@@ -38,6 +38,7 @@ from coord.workers.schedules.edits.occurrence_status import (
     read_status,
 )
 from coord.workers.schedules.edits.repeated_sends import (
+    UnknownRecipients,
     describe_next_send,
     due_of_single_push,
     find_halted_push,
@@ -235,7 +236,8 @@ class OccurrenceWork:
                     self._update_outcome(name, identity, after_unix_ms=editor.restore(occurrence))
                 else:
                     status = await read_status(self._job_space, series, occurrence.due_unix_ms)
-                    is_halted = status.state == "stopped" and due_of_single_push(series.schedule)
+                    is_single = bool(due_of_single_push(series.schedule))
+                    is_halted = is_single and status.state == "stopped"
                     if not is_halted:
                         status.check_open()
                     if is_in_backfill(snapshot, occurrence.due_unix_ms):
@@ -245,7 +247,8 @@ class OccurrenceWork:
                         )
                     zone = series.schedule.rule.zone
                     new_due = self._request.target(occurrence.due_unix_ms, zone, series.now_unix_ms)
-                    editor.move(occurrence, new_due)
+                    # People stop a push by pausing it, and resume it when it has its new time.
+                    editor.move(occurrence, new_due, into_pause=is_halted)
                     warnings += await self._check_rest(series, editor.schedule)
                     guards += status.guards
                     self._update_outcome(name, identity, after_unix_ms=new_due)
@@ -260,7 +263,14 @@ class OccurrenceWork:
         """Return the warnings for moving a partly sent push, or raise Refused as the edit would."""
         if not await find_halted_push(self._job_space, series, moved):
             return ()
-        return (await self._context.reschedule(series.schedule, moved)).warnings
+        try:
+            effect = await self._context.reschedule(series.schedule, moved)
+        except UnknownRecipients as error:
+            remedy = "Continue its run, or edit its time and choose to send it to everybody again"
+            raise Refused(f"{error.reason}. {remedy}") from None
+        if is_paused(moved, due_of_single_push(moved)):
+            return (*effect.warnings, "it stays paused until it is resumed")
+        return effect.warnings
 
     def _order_for_edit(self, series: Series) -> list[int]:
         """Return the selected occurrences of a schedule in the order in which to change them."""

@@ -32,7 +32,6 @@ from coord.workers.errors import ScheduleChanged, UnknownSchedule
 from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.fields.stored_fields import level_of
 from coord.workers.jobs.fields.unknown_fields import check_known
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.interfaces import JobClient, user_of
@@ -333,7 +332,7 @@ class EditContext:
             next_send = await decide_next_send(job_space, series, effect.schedule, again=again)
             effect = evolve(effect, next_send=next_send)
         if push and effect.next_send and effect.next_send.to == "rest":
-            await job_space.levels.check(ScheduleState(0, _next_send=effect.next_send))
+            await job_space.levels.require(NextSend.since, "sending a push only to the rest")
             rest = await describe_rest(job_space, new.name, push, _SEND_AGAIN)
             if due > series.now_unix_ms:  # it replaces the warning that the push runs again
                 return evolve(effect, warnings=(rest,))
@@ -538,9 +537,9 @@ class EditContext:
         new = effect.schedule
         if next_send := effect.next_send:
             # Below its level, "rest" was refused, and the previous release sends to everybody.
-            level = level_of(ScheduleState(0, _next_send=next_send))
-            is_needed = next_send.to == "rest"
-            return next_send if is_needed or await self.job_space.levels.is_reached(level) else None
+            levels = self.job_space.levels
+            is_storable = next_send.to == "rest" or await levels.is_reached(NextSend.since)
+            return next_send if is_storable else None
         is_unchanged = pending and pending.due_unix_ms == due_of_single_push(new)
         return pending if is_unchanged and is_same_push(old or new, new) else None
 

@@ -76,7 +76,7 @@ class OccurrenceEditor:
         self.move(occurrence, occurrence.slot_unix_ms)
         return occurrence.slot_unix_ms
 
-    def move(self, occurrence: Occurrence, to_unix_ms: int) -> None:
+    def move(self, occurrence: Occurrence, to_unix_ms: int, *, into_pause: bool = False) -> None:
         """Let an occurrence run at a time in the future, even if it was skipped."""
         rule = self.schedule.rule
         if to_unix_ms <= self._now:
@@ -84,7 +84,7 @@ class OccurrenceEditor:
                 f"{iso(to_unix_ms, rule.zone)} has passed; "
                 "an occurrence can only be moved to a time in the future"
             )
-        if self.schedule.paused or is_in_pause(rule, to_unix_ms):
+        if not into_pause and (self.schedule.paused or is_in_pause(rule, to_unix_ms)):
             raise Refused("its schedule is paused at that time; resume the schedule first")
         self.place(occurrence, to_unix_ms)
 

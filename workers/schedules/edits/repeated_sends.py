@@ -36,7 +36,9 @@ _REST = "the push goes only to the rest, and not to the {:,} recipients that it 
 
 
 class UnknownRecipients(Refused):
-    """A push was partly sent, and its jobs do not say to whom."""
+    """A push was partly sent, and its jobs do not say to whom. `reason` has no remedy."""
+
+    reason = ""
 
 
 def due_of_single_push(schedule: Schedule) -> int:
@@ -113,10 +115,15 @@ async def describe_rest(job_space: JobSpace, name: str, push: LastPush, remedy: 
     """
     reached = await count_reached(job_space, name, push.fired)
     if why := await why_recipients_unknown(job_space, name, push.fired):
-        raise UnknownRecipients(
+        reason = (
             f"the push has already reached {reached:,} recipients, and cannot be sent only to the "
-            f"rest: {why}. Nothing was changed. Continue its last run instead, or {remedy}"
+            f"rest: {why}"
         )
+        error = UnknownRecipients(
+            f"{reason}. Nothing was changed. Continue its last run instead, or {remedy}"
+        )
+        error.reason = reason
+        raise error
     return _REST.format(reached)
 
 

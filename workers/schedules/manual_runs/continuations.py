@@ -5,9 +5,11 @@ also waits at most an hour for a chain in which each job spawns the next.
 """
 
 from collections.abc import Sequence
+from typing import Literal, get_args
 
 from coord.errors import Refused
 from coord.workers.jobs.families.index import ResumeKind
+from coord.workers.jobs.families.stops import count_resumable
 from coord.workers.jobs.job import enqueued_revision
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.role_fallback import if_permitted
@@ -23,12 +25,16 @@ from coord.workers.schedules.scheduler.corrections import find_correction
 from coord.workers.schedules.scheduler.requested_runs import request_stop
 from coord.workers.schedules.scheduler.runs import RunRecord
 from coord.workers.schedules.scheduler.spawned_jobs import (
+    find_repetition,
     find_resumable_run,
     resume_spawned_jobs,
     with_progress,
 )
-from coord.workers.timetable.intervals import Fired, StartedId
+from coord.workers.timetable.intervals import Fired, StartedId, read_fired
 from coord.workers.timetable.times import iso
+
+Remedy = Literal["stopped", "failed", "interrupted", "corrected"]
+"""Enqueueing one kind of a run's jobs again, or sending the corrected text to the rest."""
 
 
 async def continue_run(
@@ -67,6 +73,41 @@ async def why_not_correctable(job_space: JobSpace, name: str, run_id: str) -> st
     except Refused as error:
         return str(error)
     return ""
+
+
+async def read_remedies(
+    job_space: JobSpace, name: str, runs: Sequence[RunRecord]
+) -> dict[str, list[Remedy]]:
+    """Return how a person can complete each of some runs that have unsent jobs, by their IDs."""
+    incomplete = {run.number: kinds for run in runs if (kinds := _list_unsent_kinds(run))}
+    if not incomplete:
+        return {}
+    fired_runs = await read_fired(job_space.client, job_space.places, name, min(incomplete) - 1)
+    return {
+        str(fired.job_id): await _list_remedies(
+            job_space, name, fired, fired_runs, incomplete[fired.number]
+        )
+        for fired in fired_runs
+        if fired.number in incomplete
+    }
+
+
+def _list_unsent_kinds(run: RunRecord) -> list[Remedy]:
+    progress = run.progress
+    return [kind for kind in get_args(ResumeKind) if progress and count_resumable(progress, kind)]
+
+
+async def _list_remedies(
+    job_space: JobSpace, name: str, fired: Fired, fired_runs: Sequence[Fired], kinds: list[Remedy]
+) -> list[Remedy]:
+    if await find_repetition(job_space, name, fired, fired_runs):
+        return []
+    if "stopped" in kinds and await find_rescheduled_run(job_space, name, fired):
+        return []
+    is_outdated = await find_outdated_version(job_space, name, fired) is not None
+    if is_outdated and not await why_not_correctable(job_space, name, fired.job_id):
+        return [*kinds, "corrected"]
+    return kinds
 
 
 async def _check_still_wanted(

@@ -33,7 +33,7 @@ from coord.workers.schedules.checks import REMEMBERED
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.message import details_of, text_of
 from coord.workers.schedules.occurrences.identities import Identities, id_text
-from coord.workers.schedules.pauses.gaps import is_skipped
+from coord.workers.schedules.pauses.gaps import is_skipped, moves_of
 from coord.workers.schedules.queries.day_runs import read_runs, refresh_late_runs
 from coord.workers.schedules.queries.day_texts import choose_samples, count_texts
 from coord.workers.schedules.queries.due_times import (
@@ -102,6 +102,8 @@ class DueTime:
         is_dropped: whether it is "missed" because an edit removed its time. Filters and totals
             count such a line as "skipped".
         progress: of the jobs that its run has spawned; None if there are none.
+        is_single: whether its schedule is a job with a one-time rule.
+        is_moved: whether a move, which "restore" can undo, has given it its present time.
     """
 
     name: str
@@ -127,6 +129,8 @@ class DueTime:
     runs: str = ""
     is_dropped: bool = False
     progress: RunProgress | None = None
+    is_single: bool = False
+    is_moved: bool = False
 
 
 @frozen
@@ -491,6 +495,8 @@ def _build_line(entry: Entry, past: ScheduleHistory, now_unix_ms: int) -> DueTim
         else _find_deciding_edit(entry, past, identity, identities.former_times[identity])
     )
     is_overdue = _is_overdue(entry, now_unix_ms)
+    current = past.versions[-1].timing
+    moves = moves_of(current.rule) if current else {}
     return DueTime(
         name=entry.name,
         title=schedule.title,
@@ -503,7 +509,7 @@ def _build_line(entry: Entry, past: ScheduleHistory, now_unix_ms: int) -> DueTim
         note=_OVERDUE if is_overdue else entry.note,
         id=run.id if run and run.id != NO_PIPELINE else None,
         cause=run.firing.cause if run else None,
-        is_removed=past.versions[-1].timing is None,
+        is_removed=current is None,
         ended_unix_ms=entry.ended_unix_ms,
         tags=schedule.job.tags,
         occurrence=id_text(entry.name, identity) if due else "",
@@ -514,6 +520,12 @@ def _build_line(entry: Entry, past: ScheduleHistory, now_unix_ms: int) -> DueTim
         is_overdue=is_overdue,
         runs=schedule.runs,
         is_dropped=entry.outcome == "missed" and identities.at(due).status == "dropped",
+        is_single=bool(current and current.pipeline is None and isinstance(current.rule, Once)),
+        # A move cannot be undone once the time of the rule has passed.
+        is_moved=any(
+            slot > now_unix_ms and target == (entry.moved_to_unix_ms or due)
+            for slot, target in moves.items()
+        ),
     )
 
 

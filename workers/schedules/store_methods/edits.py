@@ -139,7 +139,8 @@ class ScheduleEdits(ScheduleReads):
                 new time. The exceptions are one-time rules, an `every` below a day, a different
                 function, a day more than half a week, month or year later, and an edit by the
                 schedule's own run. Pass False to run the occurrence again. Pass True to prevent
-                that in these cases too; a new date in `at` still runs.
+                that in these cases too; a new date in `at` still runs. A single push that was
+                stopped halfway goes only to the rest at its new time, unless you pass False.
             settings: those of a file for `coord apply`. The entries of `args`, `params` and
                 `headers` are added to the stored ones.
 
@@ -149,6 +150,7 @@ class ScheduleEdits(ScheduleReads):
         Raises:
             UnknownSchedule: there is no schedule of this name.
             Misuse: a setting is unknown or invalid, or the function does not take the arguments.
+            Refused: such a push has no `per_run` keys to tell who has it; nothing was changed.
             ScheduleChanged: the current schedule has another revision.
         """
         valid_settings = checked_settings(settings)

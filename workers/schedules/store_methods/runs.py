@@ -86,7 +86,8 @@ class ScheduleRuns(ScheduleReads):
 
         Without `due` and `params`, a job takes the place of the last occurrence if that failed or
         was missed. The dead job of that occurrence is then only retried with `force`, and
-        running its scheduled time needs `again`.
+        running its scheduled time needs `again`. A single push that was stopped halfway goes only
+        to the rest, unless you pass `again`; it is refused if its jobs do not name recipients.
 
         Args:
             name: the name of the schedule.
@@ -95,7 +96,7 @@ class ScheduleRuns(ScheduleReads):
             due: the past scheduled time to run for, or its day if that has only one; None for now.
             params: values for some of the schedule's parameters. A scheduled time whose last run
                 did not succeed also gets those that were given for that run.
-            again: start a new run for `due`, whatever work that repeats.
+            again: start a new run from the beginning, whatever work that repeats.
             removed: for a pipeline that is continued; see `PipelineStore.retry`.
             idempotency_key: for 24 hours, this user's calls with this key start only one run, and
                 all return its id.
@@ -340,15 +341,16 @@ class ScheduleRuns(ScheduleReads):
 
     @recorded("schedule", "correct run", is_rare=True)
     async def correct_run(self, name: str, run: str = "", *, by: str = "") -> StartedId:
-        """Repeat a stopped run with the current settings, only for the recipients that it missed.
+        """Repeat a stopped or partly failed run with the current settings, only for the rest.
 
         The schedule's job runs again. Of the jobs that it spawns, only those are enqueued that have
-        the `per_run` unique key of a stopped or failed job. The stopped run cannot be continued
-        afterwards.
+        the `per_run` unique key of a stopped or failed job. The earlier run cannot be continued
+        afterwards. Once the new run has succeeded, those jobs leave the earlier run, which is then
+        done unless it has interrupted jobs.
 
         Args:
             name: the name of the schedule.
-            run: the ID of the stopped run; by default, the last run that has spawned jobs.
+            run: the ID of the earlier run; by default, the last run that has spawned jobs.
             by: who decides it; by default, the user of the cluster.
 
         Returns:
@@ -357,8 +359,8 @@ class ScheduleRuns(ScheduleReads):
         Raises:
             UnknownSchedule: there is no schedule of this name.
             NotEnded: another run has not ended.
-            Refused: the run is not stopped, was repeated, or its jobs have no such keys. Nothing
-                was started.
+            Refused: the run is still sending, was repeated, or has no stopped or failed jobs with
+                such keys. Nothing was started.
         """
         return await single_run.correct_run(self._context, name, run)
 

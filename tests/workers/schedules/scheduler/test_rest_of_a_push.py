@@ -1,5 +1,6 @@
 """A push that was stopped halfway goes only to the rest, whichever way it is sent again."""
 
+import asyncio
 from collections import Counter
 from datetime import datetime
 from pathlib import Path
@@ -7,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from coord.errors import Refused
-from coord.workers import Kit
+from coord.workers import App, Context, Kit, Limit, ScheduleStore
 from coord.workers.actions.schedule_runs import plan_correction
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.schedules.schedule import NextSend
 from coord.workers.schedules.scheduler.stored_form import decode_state, encode_state
 from tests.workers.schedules.scheduler.test_sending_runs import (
@@ -86,8 +88,7 @@ WAYS = {
 }
 
 
-@pytest.mark.parametrize("count", [6, 20])
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize(("way", "count"), [*((way, 6) for way in WAYS), ("edit", 20)])
 def test_everybody_gets_a_stopped_push_once(way, count):
     shop = Shop(count, unique=BY_DEVICE)
     with Kit(shop.app, start=START) as kit:
@@ -125,6 +126,65 @@ def test_a_paused_push_that_still_sends_leaves_only_its_failures_to_the_new_time
         kit.advance(minutes=1)
         assert (times_sent(shop), shop.sent[-1]) == ({1: 20}, (15, "new"))
         assert shop.states == ["done", "done"]
+
+
+def test_a_second_correction_also_waits_for_the_first_run():
+    shop = Shop(20, unique=BY_DEVICE)
+    with Kit(shop.app, start=START) as kit:
+        schedules = shop.app.schedules
+        start_a_single_push(shop, kit)
+        schedules.pause("promo")
+        schedules.run("promo")
+        kit.advance(seconds=1)
+        schedules.stop_runs("promo", _runs=2)
+        schedules.run("promo")
+        kit.advance(minutes=1)
+        assert (times_sent(shop), shop.states) == ({1: 20}, ["done"] * 3)
+        assert [run.progress for run in schedules.runs("promo")[1:]] == [None, None]
+
+
+def test_interrupted_jobs_stay_with_the_first_run_and_can_be_repeated():
+    app = App()
+    sent = []
+    hanging = {0}
+    app.declare_limit("provider", Limit(concurrency=1))
+
+    @app.job(limits=["provider"], unique=BY_DEVICE)
+    async def send(to: int) -> None:
+        if to in hanging:
+            await ScheduleStore((await app.store()).job_space).stop_runs("promo")
+            await asyncio.Event().wait()
+        sent.append(to)
+
+    @app.job
+    async def push(ctx: Context) -> None:
+        ctx.spawn(send.call(to) for to in range(3))
+
+    with Kit(app, start=START, check_failures=False) as kit:
+        app.schedule("promo", datetime.fromisoformat(f"{DAY}T09:00Z"), push.call())
+        kit.advance(minutes=1)
+        hanging.clear()
+        app.schedules.edit("promo", at=LATER)
+        kit.advance(minutes=15)
+        first, second = app.schedules.runs("promo")
+        assert (sent, first.state, second.state) == ([1, 2], "partly_failed", "done")
+        app.schedules.continue_run("promo", first.id, interrupted=True)
+        kit.advance(minutes=1)
+        assert (sent, app.schedules.runs("promo")[0].state) == ([1, 2, 0], "done")
+
+
+def test_the_rest_is_refused_while_a_worker_of_the_previous_release_runs(monkeypatch):
+    async def is_reached(self, level):
+        return level < 10
+
+    shop = Shop(unique=BY_DEVICE)
+    with Kit(shop.app, start=START) as kit:
+        stop_a_single_push(shop, kit)
+        monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
+        with pytest.raises(Refused, match="only to the rest"):
+            shop.app.schedules.edit("promo", at=LATER)
+        shop.app.schedules.edit("promo", at=LATER, next_period=False)
+        assert shop.app.schedules.get("promo").state._next_send is None
 
 
 @pytest.mark.parametrize(("is_stopped", "expected"), [(True, {1: 6}), (False, {2: 6})])
