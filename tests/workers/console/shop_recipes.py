@@ -108,8 +108,7 @@ async def _fill_settings(client: Client, leases: Mapping[str, int]) -> None:
 async def _fill_services(client: Client, leases: Mapping[str, int], now_unix_ms: int) -> None:
     healthy = Marks(drainable=True, healthy_since_unix_ms=now_unix_ms - 190 * MINUTE_MS)
     failure = Unhealthy(now_unix_ms - 7 * MINUTE_MS, "ConnectionError: the database is down")
-    for number, host in enumerate(leases):
-        lease = (await client.grant(ttl=1800)).lease  # a registration has a session of its own
+    for number, (host, lease) in enumerate(leases.items()):
         instance = Instance(f"10.0.4.{11 + number}:8080", 1, {"host": host, "release": "1.4"})
         marks = Marks(drainable=True, unhealthy=failure) if host == "checkout-3" else healthy
         key = f"services/{host.partition('-')[0]}/{instance.address}"

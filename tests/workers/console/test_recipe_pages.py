@@ -5,6 +5,7 @@ The users have roles, and work by keyboard at the width of a phone, after the le
 
 import os
 import signal
+from functools import cache
 
 import msgspec
 import pytest
@@ -35,7 +36,8 @@ def shop(tmp_path_factory):
         add_users(cluster.endpoints)
         folder = tmp_path_factory.mktemp("console")
         with serving(cluster.endpoints, folder, space=SPACE, access=root) as served:
-            served.kill_leader = lambda: os.kill(cluster.pid(cluster.leader), signal.SIGKILL)
+            # Only once, because the cluster must keep its quorum for the other tests.
+            served.kill_leader = cache(lambda: os.kill(cluster.pid(cluster.leader), signal.SIGKILL))
             yield served
 
 
@@ -106,6 +108,7 @@ def test_each_type_has_its_field(shop, phone):
 
 def test_an_instance_is_drained_and_a_queue_is_released(shop, phone):
     log_in(phone, shop, "editor", "services?service=checkout")
+    shop.kill_leader()
     phone.click("td button", "Drain")
     phone.choose("dialog select", "permanent")
     phone.wait_for("dialog", "until the drain is ended")
@@ -141,6 +144,7 @@ def test_a_reader_sees_live_text_as_text_and_no_buttons(shop, phone):
         reporting(1),
     )
     log_in(phone, shop, "reader", "settings")
+    shop.kill_leader()
     for path in (
         "settings", f"settings?key=config/{text}/{text}", "services", "items",
         f"items?prefix=queues/{text}/", "partitions?prefix=collectors/", "progress",

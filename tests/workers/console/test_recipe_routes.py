@@ -34,7 +34,17 @@ from tests.workers.console.shop_recipes import declaring
 
 pytestmark = pytest.mark.integration
 SPACE = "shop/"
-RECIPES = ("config/", "config-history/", "config-rejected/", "services/", "queues/", "collectors/")
+RECIPES = (
+    "config/",
+    "config-history/",
+    "config-rejected/",
+    "services/",
+    "queues/",
+    "collectors/",
+    "progress/",
+)
+# A drain is written under the lease of its instance. In the sample shop, these keys share it.
+ON_SAME_LEASES = ("locks/", "elections/", "catalog/")
 
 
 def grant(access, *prefixes):
@@ -42,8 +52,8 @@ def grant(access, *prefixes):
 
 
 USERS = {
-    "editor": [*roles.operator(SPACE.encode()), *grant("readwrite", *RECIPES, "progress/")],
-    "reader": [*roles.viewer(SPACE.encode()), *grant("read", *RECIPES, "progress/")],
+    "editor": [*roles.operator(SPACE.encode()), *grant("readwrite", *RECIPES, *ON_SAME_LEASES)],
+    "reader": [*roles.viewer(SPACE.encode()), *grant("read", *RECIPES)],
     "searcher": grant("readwrite", "config/search/"),
     "outsider": roles.operator(SPACE.encode()),
 }

@@ -12,7 +12,7 @@ import { listLink } from "./shell.js";
 
 const LINE_CHARS_MAX = 60; // a longer text gets a field with several lines
 const HINTS = {
-  json: "JSON",
+  json: "The value is JSON.",
   timedelta: "Seconds, or a duration such as PT5M.",
 };
 
@@ -92,13 +92,18 @@ function form({ setting, field, edits, place }, { draw, refresh }) {
     isSaving = false;
     await refresh();
   };
+  const keepMine = (event) => {
+    const { form } = event.currentTarget;
+    keep({ revision: setting.revision, text });
+    form.elements.new_value.focus();
+  };
   const conflict = () =>
     h(
       "div",
-      { class: "conflict", role: "alert", "data-key": "conflict" },
+      { class: "conflict setting-conflict", role: "alert", "data-key": "conflict" },
       h("p", { class: "bad" }, `${edits?.[0]?.by || "Somebody"} changed this setting while you were editing it:`),
       storedValue(setting),
-      h("button", { type: "button", onclick: () => keep({ revision: setting.revision, text }) }, "Keep my value"),
+      h("button", { type: "button", onclick: keepMine }, "Keep my value"),
     );
   const hints = [
     !setting.value && "No value is stored, so programs use their defaults.",
