@@ -45,6 +45,7 @@ from coord.workers.schedules.sheets.times import when_cells
 
 CANDIDATES_MAX = 20  # offered for one row
 _COMPARISONS_MAX = 20_000  # of similar messages, which takes about a second
+_CORRECTED = 0.85  # the similarity of a message to itself with another price, or without a typo
 _CONTENT = re.compile(r"(\w+_)?(title|subject|(deep)?link|url|image)", re.IGNORECASE)
 
 
@@ -159,6 +160,7 @@ def pair_rows(
     by_message = pairer.pair_by(_day_and_message) | pairer.pair_by(_message)
     by_place = pairer.pair_all(by_key) | pairer.pair_by(_time)
     names = pairer.names
+    replaces_all = len(rows) > 1 and not (has_other_pairs or names)
 
     # A pair does not hold if the times suggest another partner that is left over.
     paired = {*names.values()}
@@ -173,11 +175,10 @@ def pair_rows(
     rewritten = {
         number: name
         for number, name in by_place.items()
-        if number in names and name in pushes and not _resembles(rows[number], pushes[name])
+        if number in names and name in pushes and not _is_corrected(rows[number], pushes[name])
     }
     settled = {number: name for number, name in names.items() if number not in rewritten}
     taken = {*settled.values()}
-    replaces_all = len(rows) > 1 and not (has_other_pairs or names)
     states = ("half-sent",) if replaces_all else ("half-sent", "upcoming", "unsent")
     similar = _find_similar_pushes(
         {number: row for number, row in rows.items() if number not in settled},
@@ -188,9 +189,10 @@ def pair_rows(
             if push.state == state and name not in taken
         },
     )
-    resembled = {*found for number, found in similar.items() if number not in chosen}
+    closest = {number: found[0] for number, found in similar.items() if found}
+    wanted = {name for number, name in closest.items() if name != names.get(number)}
     for number, name in rewritten.items():
-        if similar.get(number) or name in resembled:
+        if closest.get(number, name) != name or name in wanted:
             del names[number]
 
     paired = {*names.values()}
@@ -208,9 +210,9 @@ def pair_rows(
     return Pairing(names, candidates)
 
 
-def _resembles(row: Row, push: Push) -> bool:
+def _is_corrected(row: Row, push: Push) -> bool:
     messages = {version.message for version in push.versions}
-    return bool(row.traits and find_similar(row.traits.message, messages))
+    return bool(row.traits and get_close_matches(row.traits.message, messages, 1, _CORRECTED))
 
 
 def _find_similar_pushes(
