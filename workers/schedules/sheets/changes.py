@@ -660,7 +660,9 @@ class SheetPlanner:
         assert plan.error is not None
         bad_row = BadRow(row, plan.name, _error_text(plan.error), label)
         if isinstance(plan.error, UnknownRecipients):
-            return evolve(bad_row, option="everybody")
+            # An import has its own option, so the remedy of a single edit does not apply.
+            error = plan.error.reason if row else bad_row.error
+            return evolve(bad_row, error=error, option="everybody")
         old = plan.before
         if isinstance(plan.error, NeverDue) and old and paused_until(old.rule, self.now_unix_ms):
             return evolve(bad_row, error="it has no future runs after its pause", option="resume")
