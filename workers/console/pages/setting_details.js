@@ -60,7 +60,11 @@ export function settingView(data, tools) {
 
 /** @param {Schemas["SettingRow"]} setting */
 export const problemText = ({ problem, is_rejected: isRejected }) =>
-  h("span", { class: "problem dot", "data-state": isRejected ? "rejected" : "warning" }, problem[0].toUpperCase() + problem.slice(1));
+  h(
+    "span",
+    { class: "problem dot", "data-state": isRejected ? "rejected" : "warning" },
+    problem[0].toUpperCase() + problem.slice(1),
+  );
 
 const storedValue = ({ value }) =>
   h("pre", { tabindex: 0 }, value ? valueText(value) : "No value is stored, so programs use their defaults.");
