@@ -58,12 +58,15 @@ class Model:
         self._undos: dict[Meaning, Statement] = {}
         self._waits: Counter[Meaning] = Counter()
         self._round: Key = (0, "")
+        self._is_cancel_deferred = False
         try:
             self._block(release.program, "", "")
         except _Stop as stop:
             state = str(stop)
         else:
             state = "done"
+        if state in ("done", "failed") and self._is_cancel_deferred:
+            state = "cancelled"
         if state in ("done", "failed", "cancelled") and self._unmet:
             return "suspended"
         if state in ("failed", "cancelled"):
@@ -104,17 +107,36 @@ class Model:
             self._undos[meaning] = call
             self._ended[meaning] = None
         elif meaning not in self._ended:
-            self._begin()
+            self._begin(has_answer=self._has_answer(call, meaning))
             self._begun[meaning] = None
             self._ended[meaning] = self._call(call, meaning, items)
         self.results[call.site, items if call.kind in WORK else rounds] = self._ended[meaning]
 
-    def _begin(self) -> None:
-        """Before a new call, end the run if the job must be suspended or cancelled instead."""
+    def _has_answer(self, call: Statement, meaning: Meaning) -> bool:
+        """Tell whether the result or the readable signal that a call waits for already exists."""
+        if call.mark in (*MISTAKES, "signal class"):
+            return False
+        if call.kind == "child":
+            return meaning in self._children and self._deadlines[meaning] <= self._hour
+        return call.kind in WAITS and self._find_signal(call, meaning) is not None
+
+    def _find_signal(self, call: Statement, meaning: Meaning) -> int | None:
+        """Return the hour of the first signal that ends a wait; None if there is none."""
+        until = min(self._hour, self._deadlines.get(meaning, self._hour))
+        names = {"sleep": "", "first": "xy"}.get(call.kind, call.name)
+        hours = (hour for hour, name in self.signals.items() if name in names and hour <= until)
+        return min(hours, default=None)
+
+    def _begin(self, *, has_answer: bool) -> None:
+        """Before a new call, end the run if the job must be suspended or cancelled instead.
+
+        A call whose answer exists gets it, and the cancellation arrives after that.
+        """
         if self._unmet:
             raise _Stop("suspended")
-        if self._is_cancelled:
+        if self._is_cancelled and not has_answer:
             raise _Stop("cancelled")
+        self._is_cancel_deferred = self._is_cancelled
         self._begun |= dict.fromkeys(self._undos)
 
     @property
@@ -151,13 +173,11 @@ class Model:
             effect = self._perform(call, items)
             return OWN_VALUE if call.kind in DRAWS else effect
         due = self._deadlines.setdefault(meaning, self._hour + call.number)
-        names = {"sleep": "", "first": "xy"}.get(call.kind, call.name)
-        for hour, name in sorted(self.signals.items()):
-            if name in names and hour <= min(due, self._hour):
-                if call.mark == "signal class":
-                    raise _Stop("suspended")
-                del self.signals[hour]
-                return hour
+        if (hour := self._find_signal(call, meaning)) is not None:
+            if call.mark == "signal class":
+                raise _Stop("suspended")
+            del self.signals[hour]
+            return hour
         if self._hour < due:
             self._wait()
         return None

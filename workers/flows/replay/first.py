@@ -154,6 +154,8 @@ class First:
         if (event := (yield from self._find_earliest_event(task_calls, choices))) is None:
             return None
         race, name, head = event
+        if 0 < record.due_unix_ms < race.unix_ms:  # the wait had already timed out
+            return None
         if head is None:
             if not self._children.has_succeeded(choices.jobs[name].id):
                 return None
