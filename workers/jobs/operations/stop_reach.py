@@ -5,7 +5,7 @@ Previews and answers get their counts from here, in Python, the commands, HTTP a
 
 import sys
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import chain, compress
 
@@ -142,6 +142,8 @@ class Descendants:
     ) -> Reach:
         reach = Reach()
         stops = await self._find_stops()
+        spared_ids: list[str] = []
+        children_by_parent = defaultdict[str, list[str]](list)  # that their parents would cancel
 
         async def count_members(mark: str, family: str) -> None:
             async for page in self._iter_named(family, mark, "open", revision):
@@ -156,19 +158,31 @@ class Descendants:
                     bool(mark or (it.job and it.job.is_durable)) for it in stopped
                 )
                 reach.spared += len(members) - len(stopped)
-
-        async def count_fan_outs(family: str) -> None:
-            for fan_out in await read_fan_outs(self._job_space, family, revision):
-                if fan_out.find_stop(self._keys, family, stops):
-                    reach.descendants += fan_out.waiting
-                elif fan_out.find_stop(self._keys, family, self._named):
-                    reach.spared += fan_out.waiting
+                for status, is_stopped in zip(members, verdicts, strict=True):
+                    assert status.job is not None
+                    first_id = status.job.first_id or status.id
+                    if not is_stopped:
+                        spared_ids.append(first_id)
+                    elif mark and not self._by_tag and (ancestors := status.job._lineage.ancestors):
+                        children_by_parent[ancestors[-1]].append(first_id)
 
         for mark in ("", CHILDREN):
             families = await self._select_families(revision, mark, "open")
             await with_each(families, partial(count_members, mark))
+        count_fan_outs = partial(self._count_fan_outs, reach, stops, revision)
         await with_each(await self._select_families(revision), count_fan_outs)
+        indirect_count = _count_below(spared_ids, children_by_parent)
+        reach.descendants -= indirect_count
+        reach.permanent -= indirect_count
+        reach.spared += indirect_count
         return reach
+
+    async def _count_fan_outs(self, reach: Reach, stops: Stops, revision: int, family: str) -> None:
+        for fan_out in await read_fan_outs(self._job_space, family, revision):
+            if fan_out.find_stop(self._keys, family, stops):
+                reach.descendants += fan_out.waiting
+            elif fan_out.find_stop(self._keys, family, self._named):
+                reach.spared += fan_out.waiting
 
     async def _select_families(
         self, revision: int, mark: str = "", kind: EntryKind | None = None
@@ -237,3 +251,11 @@ class Descendants:
         """Return the stop of a branch as if it were written after everything else."""
         key = self._keys.stop_of(branch)
         return {key: KeyValue(key, b"", sys.maxsize, sys.maxsize, 1)}
+
+
+def _count_below(spared_ids: Iterable[str], children_by_parent: Mapping[str, list[str]]) -> int:
+    """Count the children, at any depth, of functions that continue and thus cancel none."""
+    count = 0
+    while spared_ids := [*children_by_parent.get(job_id, ()) for job_id in spared_ids]:
+        count += len(spared_ids)
+    return count
