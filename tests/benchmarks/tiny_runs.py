@@ -242,6 +242,7 @@ RUNS = (
         "outbox.outbox_commits --rounds 1", "psycopg, this: # .* CPU #",
         needs=("import django", "import psycopg", "import sqlalchemy", "postgresql"),
     ),
+    Run("outbox.outbox_rate mixed --rows 80 --database sqlite", "mixed .* rows/s"),
     Run("backup.restore_memory 8", "# MiB restored in # MiB"),
     Run(
         "cluster.scale --keys 100 --nodes 1 --base-port PORT",
