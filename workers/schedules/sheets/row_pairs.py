@@ -160,7 +160,8 @@ def pair_rows(
     by_message = pairer.pair_by(_day_and_message) | pairer.pair_by(_message)
     by_place = pairer.pair_all(by_key) | pairer.pair_by(_time)
     names = pairer.names
-    replaces_all = len(rows) > 1 and not (has_other_pairs or names)
+    is_related = has_other_pairs or names or any(map(pairer.find_candidates, rows))
+    replaces_all = len(rows) > 1 and not is_related
 
     # A pair does not hold if the times suggest another partner that is left over.
     paired = {*names.values()}

@@ -186,7 +186,7 @@ class Office:
                 assert row.product in counts or is_reported, f"{row} was dropped in silence"
 
     def finish(self):
-        self.advance(self.now + timedelta(minutes=7))
+        self.advance(self.now + timedelta(minutes=11))  # all pushes share one rate limit
         with guaranteed():
             assert max(self.received.values(), default=1) == 1, f"sent twice: {self.received}"
             for product, _ in self.schedules():
