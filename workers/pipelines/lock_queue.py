@@ -20,6 +20,9 @@ class LockQueue:
         self._due_times: dict[str, dict[str, int]] = {}
         """By schedule and pipeline."""
 
+    def __contains__(self, pipeline: str) -> bool:
+        return pipeline in self._schedules
+
     def join(self, pipeline: str, run: Run) -> None:
         """Add a run, unless it is in the queue."""
         self._schedules[pipeline] = run.schedule
@@ -27,11 +30,12 @@ class LockQueue:
         self._due_times.setdefault(run.schedule, {})[pipeline] = due_unix_ms
 
     def leave(self, pipeline: str) -> None:
-        """Remove a run, if it is in the queue."""
+        """Remove a run, if it is in the queue, and wake the next one, which may have waited for it."""
         if schedule := self._schedules.pop(pipeline, None):
             del self._due_times[schedule][pipeline]
             if not self._due_times[schedule]:
                 del self._due_times[schedule]
+            self.wake_first(schedule)
 
     def find_first(self, schedule: str) -> str | None:
         """Return the pipeline that is next; None if no run of the schedule is waiting."""
@@ -39,6 +43,6 @@ class LockQueue:
         return min(due_times, key=lambda pipeline: (due_times[pipeline], pipeline), default=None)
 
     def wake_first(self, schedule: str) -> None:
-        """Let the next run try to take the lock, because another run has ended."""
+        """Let the next run try to take the lock, which may have become free."""
         if pipeline := self.find_first(schedule):
             self._wake(pipeline)

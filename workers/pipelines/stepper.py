@@ -74,6 +74,9 @@ from coord.workers.steward.chore import Tenure
 JOBS_A_STEP = 1024
 CHILD_CHECK_MS = 1_000  # interval of checks for a child that has to stop before a retry
 ASK_AGAIN_MS = 10_000  # interval of checks for the open jobs of a stopping pipeline
+# A run that waits for the overlap lock is woken by the pipeline that frees it. This check covers
+# other holders, such as a job that the schedule started before an edit.
+LOCK_CHECK_MS = 600_000
 # The most stages whose jobs are enqueued in one transaction.
 STAGES_A_STEP = 64
 # The most gates that open in one step. Each adds operations to the step's transaction.
@@ -241,6 +244,8 @@ class Stepper:
         await self._carry_out(snapshot, spec, new_run, facts)
         if starts.is_replaced:
             await self._give_up_lock(snapshot, new_run)
+        elif lock_change.must_wait and snapshot.id in self._lock_queue:
+            self._schedule_check(snapshot.id, now_unix_ms + LOCK_CHECK_MS)
         elif starts.held:  # the progress of another run does not wake this one
             self._schedule_check(snapshot.id, now_unix_ms + ASK_AGAIN_MS)
 
@@ -249,6 +254,7 @@ class Stepper:
         if run == snapshot.run and not stages_in(run, StageState.OPEN, StageState.RUNNING):
             lock_key = self._places.space.schedule_unique(run.schedule) + snapshot.id.encode()
             await self._job_space.client.txn(self._build_guards(snapshot), [ops.delete(lock_key)])
+            self._lock_queue.wake_first(run.schedule)
 
     async def _carry_out(
         self, snapshot: _Snapshot, spec: Pipeline, new_run: Run, facts: Facts

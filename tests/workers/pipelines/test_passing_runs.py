@@ -2,6 +2,7 @@
 
 from datetime import date
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -19,6 +20,8 @@ from coord.workers import (
 )
 from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.gating.passed_runs import SUCCEEDED, build_return_ops
+from coord.workers.pipelines.lock_queue import LockQueue
+from coord.workers.pipelines.stepper import Stepper
 from tests.workers.pipelines.sales import doctor
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "passed-runs-level-10.txt"
@@ -241,6 +244,30 @@ def test_repaired_runs_start_oldest_first_and_as_soon_as_the_lock_is_free():
         assert ledger.booked_days == [3, 1, 2, 4, 5]
         outdated = ledger.app.schedules.intervals("ledger", outdated=True)
         assert [run.due.day for run in outdated] == [3]
+
+
+def test_a_run_that_waits_for_the_lock_is_rarely_stepped(monkeypatch):
+    ledger = Ledger(1)
+    with ledger.kit as kit:
+        ledger.release(Approval("finance"))
+        kit.advance(days=2, hours=9)
+        ledger.repair(1)
+        steps = []
+        step = Stepper.step
+        monkeypatch.setattr(Stepper, "step", lambda *args: steps.append(args) or step(*args))
+        kit.advance(hours=1)
+        assert ledger.read_days == [2]
+        assert len(steps) <= 10
+
+
+def test_a_run_that_leaves_the_lock_queue_wakes_the_next():
+    woken = []
+    queue = LockQueue(woken.append)
+    for due, pipeline in enumerate(["first", "second", "third"]):
+        queue.join(pipeline, SimpleNamespace(schedule="ledger", info=RunInfo(due, 0)))
+    queue.leave("first")
+    queue.leave("first")
+    assert woken == ["second"]
 
 
 @pytest.mark.parametrize("edit_hour", [1, 12], ids=["before the run", "while it waits"])
