@@ -30,7 +30,7 @@ class LockQueue:
         self._due_times.setdefault(run.schedule, {})[pipeline] = due_unix_ms
 
     def leave(self, pipeline: str) -> None:
-        """Remove a run, if it is in the queue, and wake the next one, which may have waited for it."""
+        """Remove a run, if it is in the queue, and wake the next one."""
         if schedule := self._schedules.pop(pipeline, None):
             del self._due_times[schedule][pipeline]
             if not self._due_times[schedule]:

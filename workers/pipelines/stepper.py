@@ -244,10 +244,11 @@ class Stepper:
         await self._carry_out(snapshot, spec, new_run, facts)
         if starts.is_replaced:
             await self._give_up_lock(snapshot, new_run)
-        elif lock_change.must_wait and snapshot.id in self._lock_queue:
-            self._schedule_check(snapshot.id, now_unix_ms + LOCK_CHECK_MS)
-        elif starts.held:  # the progress of another run does not wake this one
-            self._schedule_check(snapshot.id, now_unix_ms + ASK_AGAIN_MS)
+        elif starts.held:
+            # The progress of another run does not wake this one, unless it frees the lock.
+            is_queued = lock_change.must_wait and snapshot.id in self._lock_queue
+            delay_ms = LOCK_CHECK_MS if is_queued else ASK_AGAIN_MS
+            self._schedule_check(snapshot.id, now_unix_ms + delay_ms)
 
     async def _give_up_lock(self, snapshot: _Snapshot, run: Run) -> None:
         """Let a schedule start other runs once a replaced run has stopped between two stages."""
