@@ -8,9 +8,9 @@ the same data, possibly followed by more.
 
 import contextlib
 import socket as network
-import ssl
 from collections.abc import Callable, Iterable
 from typing import cast
+lazy import ssl
 
 from coord.transport.tls_errors import StreamFault, fault_of
 from coord.transport.tls_identity import common_name, is_for_members, is_for_pages

@@ -2,9 +2,9 @@
 
 import os
 import re
-import ssl
 import stat
 from collections.abc import Callable
+lazy import ssl
 
 lazy from cryptography import x509
 

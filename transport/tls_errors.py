@@ -1,7 +1,7 @@
 """Messages for TLS errors that say how to fix them."""
 
 import re
-import ssl
+lazy import ssl
 
 _NOT_SIGNED = "its certificate is not signed by a trusted certificate authority"
 _NOT_ACCEPTED = {

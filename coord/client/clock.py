@@ -5,7 +5,6 @@ not. On Linux and macOS, the alarm fires as soon as the machine resumes after it
 all clocks go on anyway.
 """
 
-import asyncio
 import contextlib
 import math
 import os
@@ -14,6 +13,7 @@ import sys
 import time
 from collections.abc import Callable
 from functools import partial
+lazy import asyncio
 lazy import ctypes
 
 from coord.process import forks as process

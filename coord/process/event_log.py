@@ -32,14 +32,25 @@ class EventLog:
 
 
 def import_plain_structlog() -> None:
-    """Import structlog as if rich were not installed, which it needs only to colour tracebacks.
+    """Import structlog without the libraries that it needs only for features that coord skips.
 
+    These are rich, which colours tracebacks, and asyncio with ssl, for `await log.ainfo(...)`.
     Only for processes that run no code of users, and before they start a thread.
     """
     if "rich" in sys.modules:
         return
+    lazy_mode = sys.get_lazy_imports()
+    lazy_filter = sys.get_lazy_imports_filter()
     sys.modules["rich"] = None  # type: ignore[assignment]
+    sys.set_lazy_imports_filter(_is_asyncio_for_structlog)
+    sys.set_lazy_imports("all")
     try:
         import_permanently("structlog")
     finally:
+        sys.set_lazy_imports(lazy_mode)
+        sys.set_lazy_imports_filter(lazy_filter)
         del sys.modules["rich"]
+
+
+def _is_asyncio_for_structlog(importer: str | None, name: str, _names: object) -> bool:
+    return name == "asyncio" and (importer or "").startswith("structlog")
