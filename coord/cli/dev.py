@@ -9,19 +9,21 @@ from typing import Any
 
 import click
 
-from coord.cli.backups import embedded
 from coord.cli.jobs.workers.worker_options import run_worker
 from coord.cli.jobs.workers.worker_start import start
 from coord.cli.nodes.console_process import ConsoleProcess, check_installed
 from coord.client.config.connection import Connection
 from coord.client.config.embedded import place_of
+from coord.client.config.embedded_stop import end_store, running_pid
 from coord.client.config.settings import ENDPOINTS_VARIABLE, NO_CREATE_VARIABLE
 from coord.errors import Misuse, Unavailable
+from coord.workers.console import address
 from coord.workers.jobs.keys import Places
 from coord.workers.service.worker_process import cancel_task
 from coord.workers.worker.shutdown import Shutdown, Urgency
 
 CONSOLE = ("127.0.0.1", 7480)
+CONSOLE_DELAY_S = 3.0  # its imports take as much CPU time as the worker and the store together
 _OF_WORKER = ("app", "include", "slots", "log_level")
 
 
@@ -60,15 +62,18 @@ def dev(listen: str | None, no_console: bool, **given: Any) -> int:
     ) -> AsyncIterator[None]:
         nonlocal has_started_store
         _refuse_cluster(connection.endpoints, given["app"])
-        has_started_store = embedded.running_pid(place_of(os.environ)) is None
-        # Without the application, the console checks calls against the reloaded worker's functions.
-        space = f"--space={os.fsdecode(places.space)}"
-        console = ConsoleProcess(None, listen or _free_address(), options=(space,))
+        has_started_store = running_pid(place_of(os.environ)) is None
         async with contextlib.AsyncExitStack() as stack:
-            stack.push_async_callback(console.stop)
-            if not no_console and _has_console():  # the first job does not wait for it
-                starting = asyncio.create_task(_start_console(console, shutdown))
+            if not no_console and _has_console():
+                listening = address.listen(listen or _free_address(), allow_remote=False)
+                stack.enter_context(listening)
+                # Without the application, it checks calls against the reloaded worker's functions.
+                space = f"--space={os.fsdecode(places.space)}"
+                console = ConsoleProcess(None, listening, options=(space,))
+                stack.push_async_callback(console.stop)
+                starting = asyncio.create_task(_start_console(console, listening, shutdown))
                 stack.push_async_callback(cancel_task, starting)
+                click.echo(f"console at {address.url_of(listening)}", err=True)
             yield
 
     _refuse_cluster(Connection.of(None, {}, os.environ).endpoints, given["app"])
@@ -80,18 +85,28 @@ def dev(listen: str | None, no_console: bool, **given: Any) -> int:
     try:
         return run_worker(defaults | given, beside)
     finally:
-        if has_started_store and (pid := embedded.running_pid(place_of(os.environ))):
-            embedded.end_store(pid)
+        if has_started_store and (pid := running_pid(place_of(os.environ))):
+            end_store(pid)
 
 
-async def _start_console(console: ConsoleProcess, shutdown: Shutdown) -> None:
-    """Start the console, or stop the worker if that fails."""
+async def _start_console(
+    console: ConsoleProcess, listening: socket.socket, shutdown: Shutdown
+) -> None:
+    """Start the console after the first jobs, or for its first visitor; stop all if that fails."""
+    loop = asyncio.get_running_loop()
+    has_visitor = asyncio.Event()
+    loop.add_reader(listening.fileno(), has_visitor.set)
     try:
-        await console.start()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(has_visitor.wait(), CONSOLE_DELAY_S)
+    finally:
+        loop.remove_reader(listening.fileno())
+    try:
+        with listening:  # if it stayed open here, visitors of a crashed console would wait forever
+            await console.start()
     except Unavailable, OSError:
         shutdown.request(Urgency.STOP)
         raise
-    click.echo(f"console at {console.address}", err=True)
 
 
 def _refuse_cluster(endpoints: str | None, app: str) -> None:

@@ -2,6 +2,7 @@
 
 The server:
   server, application      the HTTP server, and the ASGI application
+  address                  opens the socket
   pages/, static_files     the browser code, and the routes that serve it
   console, responses       what the routes share: stores, request bodies, errors
   sessions, request_guard  authentication, and protection against other sites

@@ -5,7 +5,6 @@ import contextlib
 import socket
 import ssl
 from collections.abc import Iterable
-from ipaddress import ip_address
 
 import click
 import uvicorn
@@ -15,38 +14,12 @@ from coord.certificates.server_context import serving_context
 from coord.client.channel import allow_many_connections
 from coord.client.concurrency.beat import next_beat
 from coord.client.concurrency.tasks import unless
-from coord.errors import Misuse, NotDone
 from coord.workers.app.app import App
+from coord.workers.console.address import is_loopback, url_of
 from coord.workers.console.application import console_application
 from coord.workers.console.sessions import Sessions
 
 GRACE_S = 2
-
-
-def listen(address: str, *, allow_remote: bool) -> socket.socket:
-    """Return a socket that listens on HOST:PORT; the host `*` is all addresses, IPv4 and IPv6.
-
-    Raises:
-        Misuse: the address is invalid, or other machines can reach it and `allow_remote` is False.
-        NotDone: the address is in use, or does not belong to this machine.
-    """
-    host, colon, port = address.rpartition(":")
-    host = host.removeprefix("[").removesuffix("]")
-    if not colon or not host or "/" in host or not port.isdecimal() or int(port) > 65_535:
-        raise Misuse(f"--listen {address!r:.200} is not HOST:PORT, such as 127.0.0.1:7480")
-    if not allow_remote and not _is_loopback(host):
-        raise Misuse(
-            f"--listen {address:.200}: other machines can reach this address, and in a cluster "
-            "without users anyone who connects can change anything. Use a proxy with a login in "
-            "front of 127.0.0.1, or add --allow-remote"
-        )
-    try:
-        is_dual = host == "*" and socket.has_dualstack_ipv6()
-        family = socket.AF_INET6 if is_dual or ":" in host else socket.AF_INET
-        bind_host = "" if host == "*" else host
-        return socket.create_server((bind_host, int(port)), family=family, dualstack_ipv6=is_dual)
-    except OSError as error:
-        raise NotDone(f"cannot listen on {address:.200}: {error.strerror}") from None
 
 
 def tls_context(tls: PortTls) -> ssl.SSLContext | None:
@@ -82,7 +55,6 @@ async def serve(
         tls: the TLS context; None for plain HTTP.
     """
     allow_many_connections()  # each page and each user has connections
-    host, port = listening.getsockname()[:2]
     application = console_application(
         sessions, names, app, base_path, decodes=decodes, person_header=person_header
     )
@@ -101,8 +73,8 @@ async def serve(
     server.capture_signals = contextlib.nullcontext  # the command handles signals
     server_task = asyncio.create_task(server.serve([listening]), name="console")
     scheme = "http" if tls is None else "https"
-    click.echo(f"console at {scheme}://{f'[{host}]' if ':' in host else host}:{port}{base_path}")
-    if tls is None and not _is_loopback(host):
+    click.echo(f"console at {url_of(listening, scheme)}{base_path}")
+    if tls is None and not is_loopback(listening.getsockname()[0]):
         click.echo(
             "warning: open to the network without TLS, so passwords and tokens reach the console "
             "in plain text, unless a proxy encrypts them. Set --cert-file and --key-file",
@@ -129,12 +101,3 @@ class _QuietServer(uvicorn.Server):  # type: ignore[misc]  # the library is opti
     async def _tick(self) -> None:
         while not await self.on_tick(0):
             await next_beat(1.0)
-
-
-def _is_loopback(host: str) -> bool:
-    if host == "localhost":
-        return True
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return False

@@ -1,9 +1,7 @@
 """`coord embedded`: show, stop or restore the embedded store."""
 
-import contextlib
 import os
 import shutil
-import signal
 import time
 from typing import Any
 lazy import fcntl  # not on Windows, which has no embedded store
@@ -14,12 +12,10 @@ from coord.cli.backups import snapshot
 from coord.cli.backups.backup_source import PathOrUrl, point_options
 from coord.cli.backups.restore_preview import hold_option
 from coord.cli.output import Format, Table, print_result, write_out
-from coord.client.config.embedded import NAME, EmbeddedPlace, place_of, remove_stale_sockets
-from coord.errors import MaybeDone, NotDone
+from coord.client.config.embedded import NAME, place_of, remove_stale_sockets
+from coord.client.config.embedded_stop import end_store, running_pid
+from coord.errors import NotDone
 from coord.process.directory_sync import sync_directory_at
-from coord.process.exits import wait_for_exit
-
-STOP_S = 10.0
 
 
 @click.group(name="embedded")
@@ -131,30 +127,3 @@ def restore(source: str | None, salvage: bool, **options: Any) -> None:
         new.rename(data)
         sync_directory_at(place.home)
     click.echo(f"restored {data}; the next program starts the store")
-
-
-def running_pid(place: EmbeddedPlace) -> int | None:
-    """Return the process id of the embedded node; None if it does not run.
-
-    The lock is decisive, not the stored process id: it is held exactly as long as the node runs.
-    """
-    path = place.home / "lock"
-    if not path.exists():
-        return None
-    with path.open("r+") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            text = lock.read().strip()
-            return int(text) if text.isdecimal() else None
-    return None
-
-
-def end_store(pid: int) -> None:
-    """Send TERM and wait for the end."""
-    with contextlib.suppress(ProcessLookupError):
-        os.kill(pid, signal.SIGTERM)
-    if not wait_for_exit(pid, STOP_S):
-        raise MaybeDone(
-            f"process {pid} was asked to stop and is still running after {STOP_S:.0f} s"
-        )

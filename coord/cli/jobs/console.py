@@ -4,6 +4,7 @@ import asyncio
 import gc
 import re
 import signal
+import socket
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
@@ -24,6 +25,7 @@ from coord.client.config.credentials import Access
 from coord.process.parent_death import die_with_parent
 from coord.process.supervisor import Supervisor
 from coord.workers.app.eager_imports import import_all_features
+from coord.workers.console import address
 from coord.workers.jobs.store import JobStore
 lazy from coord.workers.console import server  # its libraries are an extra
 lazy from coord.workers.console.sessions import Sessions
@@ -110,6 +112,7 @@ def _header_name(text: str) -> str:
 )
 @tls_access_options
 @click.option("--parent-pid", type=int, hidden=True, help="Exit when this process has ended.")
+@click.option("--listen-fd", type=int, hidden=True, help="Serve this socket instead of --listen.")
 def console(
     listen: str,
     allow_remote: bool,
@@ -124,6 +127,7 @@ def console(
     endpoints: str | None,
     timeout_ms: int,
     parent_pid: int | None,
+    listen_fd: int | None,
 ) -> int:
     """Serve a web page and a JSON API to watch and manage jobs, until Ctrl-C.
 
@@ -160,7 +164,10 @@ def console(
 
     async def served() -> None:
         context = server.tls_context(tls)
-        listening = server.listen(listen, allow_remote=allow_remote)
+        if listen_fd is None:
+            listening = address.listen(listen, allow_remote=allow_remote)
+        else:
+            listening = socket.socket(fileno=listen_fd)
         async with (
             report_certificate("console", cert_file, endpoints),
             Sessions(open_jobs) as sessions,

@@ -6,6 +6,7 @@ import importlib.util
 import os
 import re
 import signal
+import socket
 import sys
 from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections.abc import Sequence
@@ -36,7 +37,7 @@ class ConsoleProcess:
     def __init__(
         self,
         endpoints: str | None,
-        listen: str = "127.0.0.1:0",
+        listen: str | socket.socket = "127.0.0.1:0",
         *,
         options: Sequence[str] = (),
         access: Access | None = None,
@@ -45,12 +46,18 @@ class ConsoleProcess:
 
         Args:
             endpoints: client addresses of the cluster; None for the embedded store.
-            listen: HOST:PORT of the page; port 0 chooses a free port.
+            listen: HOST:PORT of the page; port 0 chooses a free port. Or a listening socket, which
+                the caller may close after `start`.
             options: more options of the command.
             access: user, password and TLS files for the cluster.
         """
         cluster = () if endpoints is None else ("--endpoints", endpoints)
-        self._options = ("--listen", listen, *cluster, *options)
+        if isinstance(listen, str):
+            self._fds: tuple[int, ...] = ()
+            self._options = ("--listen", listen, *cluster, *options)
+        else:
+            self._fds = (listen.fileno(),)
+            self._options = ("--listen-fd", str(listen.fileno()), *cluster, *options)
         self._access = access or Access()
         self._process: Process | None = None
         self.address = ""
@@ -69,6 +76,7 @@ class ConsoleProcess:
             *("--parent-pid", str(os.getpid())),
             stdin=DEVNULL,
             stdout=PIPE,
+            pass_fds=self._fds,
             env=environment,
             start_new_session=True,  # Ctrl-C reaches only the parent, which stops it
         )

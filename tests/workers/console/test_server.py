@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from coord.cli.jobs.console import console
 from coord.errors import Misuse, NotDone
 from coord.testing.local_cluster import started_cluster
+from coord.workers.console.address import listen
 from tests.waiting import until
 
 
@@ -26,9 +27,6 @@ def test_without_its_libraries_the_command_names_them(monkeypatch: pytest.Monkey
 
 @pytest.mark.parametrize("address", ["0.0.0.0:7480", "[::]:0", "console.example:80"])
 def test_an_address_that_others_can_reach_needs_an_option(address: str) -> None:
-    pytest.importorskip("uvicorn")
-    from coord.workers.console.server import listen
-
     with pytest.raises(Misuse, match="--allow-remote"):
         listen(address, allow_remote=False)
 
@@ -38,17 +36,11 @@ def test_an_address_that_others_can_reach_needs_an_option(address: str) -> None:
     ["", "7480", "localhost", "localhost:http", "localhost:99999", "http://127.0.0.1:7480"],
 )
 def test_an_invalid_address_is_refused(address: str) -> None:
-    pytest.importorskip("uvicorn")
-    from coord.workers.console.server import listen
-
     with pytest.raises(Misuse, match="HOST:PORT"):
         listen(address, allow_remote=False)
 
 
 def test_the_error_names_an_address_in_use() -> None:
-    pytest.importorskip("uvicorn")
-    from coord.workers.console.server import listen
-
     with listen("127.0.0.1:0", allow_remote=False) as first:
         first.listen()
         address = f"127.0.0.1:{first.getsockname()[1]}"
@@ -83,7 +75,7 @@ def test_a_console_that_others_can_reach_without_tls_warns(
     from coord.workers.console import server
 
     monkeypatch.setattr(uvicorn.Server, "serve", AsyncMock())
-    monkeypatch.setattr(server, "_is_loopback", lambda host: not is_remote)
-    with server.listen("127.0.0.1:0", allow_remote=True) as listening:
+    monkeypatch.setattr(server, "is_loopback", lambda host: not is_remote)
+    with listen("127.0.0.1:0", allow_remote=True) as listening:
         asyncio.run(server.serve(Mock(), listening, tls=Mock() if has_tls else None))
     assert ("without TLS" in capsys.readouterr().err) is warns
