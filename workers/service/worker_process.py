@@ -18,7 +18,6 @@ from coord.client.config.connection import Connection, split_warning
 from coord.client.config.settings import ReadFrom, names_cluster, own_store
 from coord.client.ops import key_bytes
 from coord.process.event_log import EventLog
-from coord.process.one_release import ReleaseChanged
 from coord.process.supervisor import Supervisor
 from coord.recipes.parts.timer import SteadyTimer
 from coord.workers.app.project import claim_space
@@ -42,7 +41,7 @@ from coord.workers.service.suspended_replays import replay_after_reloads
 from coord.workers.service.until_empty import end_when_empty
 from coord.workers.service.worker_relay import WorkerRelay
 from coord.workers.worker.children.child_pool import ChildPool, RunTimes
-from coord.workers.worker.job_features import import_job_features
+from coord.workers.worker.job_features import keep_job_features
 from coord.workers.worker.membership.elections import HEAD_START_S
 from coord.workers.worker.settings import (
     PLACES_OF_APP,
@@ -117,7 +116,7 @@ async def serve(
         cluster = connection.endpoints or own_store()
         worker_log.msg(log_line(f"worker {settings.name}: {work}, on {cluster}"))
         _rarely_collect()
-        stack.push_async_callback(cancel_task, asyncio.create_task(_import_features(shutdown)))
+        stack.push_async_callback(cancel_task, asyncio.create_task(_keep_features(shutdown)))
         if warning := split_warning(connection, pool.application.connection):
             log.warning(warning)
         takes_embedded_jobs = settings.queues and connection.endpoints is None
@@ -186,15 +185,15 @@ async def serve(
     return worker.tally
 
 
-async def _import_features(shutdown: Shutdown) -> None:
-    """Import the code for other than plain jobs. An upgrade before that still fails the start."""
+async def _keep_features(shutdown: Shutdown) -> None:
+    """Keep the code for other than plain jobs. An upgrade before that still fails the start."""
     await asyncio.sleep(HEAD_START_S)
     try:
-        await asyncio.to_thread(import_job_features)
-    except ReleaseChanged:
+        await asyncio.to_thread(keep_job_features)
+    except ImportError, OSError:
         shutdown.request(Urgency.DRAIN)
         raise
-    log.debug("features imported")
+    log.debug("features kept")
 
 
 def _with_declared_queues(settings: WorkerSettings, pool: ChildPool) -> WorkerSettings:

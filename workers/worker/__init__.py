@@ -12,7 +12,7 @@ held_job, held_call    a claimed job with its `Decision`; a call of a batch func
 held_bytes             limits the size of prefetched jobs and uncommitted outcomes
 queue_slots            the slots of single queues, and how many jobs a worker can run from each
 spawn_pages            keeps the jobs that an attempt spawns, if they are many
-job_features           imports the code for other than plain jobs, shortly after the start
+job_features           keeps the code for other than plain jobs until its first use
 attempt_stop           why an attempt is stopping
 shutdown               ends the worker after its jobs, within a grace period, or immediately
 telemetry, outage_log  counters and the log

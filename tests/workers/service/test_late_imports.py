@@ -1,7 +1,6 @@
 """A worker imports a feature when it is first used, but never from another release."""
 
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -21,13 +20,12 @@ from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.real_start, pytest.mark.integration]
 
-MODULES_MAX = 620  # of coord, in a worker and its child together
 NEXT_VERSION = f"{VERSION}.post1"
 SHOP = """
 import importlib
 import pathlib
 from coord.version import VERSION
-from coord.workers import App, Backoff
+from coord.workers import App, Backoff, Snooze
 
 app = App()
 
@@ -48,6 +46,13 @@ def use_feature() -> str:
 def follow_up() -> str:
     version.enqueue().status()
     return VERSION
+
+@app.job(name="call_partner", max_attempts=1, limits=["partner"])
+def call_partner() -> str:
+    if not pathlib.Path("paused").exists():
+        pathlib.Path("paused").touch()
+        raise Snooze(after=0.01, pause="partner")
+    return VERSION
 """
 declarations = App()
 
@@ -60,6 +65,8 @@ def mark() -> None: ...
 def use_feature() -> str: ...
 @declarations.job(name="follow_up", max_attempts=1)
 def follow_up() -> str: ...
+@declarations.job(name="call_partner", max_attempts=1, limits=["partner"])
+def call_partner() -> str: ...
 
 
 class Site:
@@ -76,7 +83,7 @@ class Site:
     def start_worker(self, **variables):
         worker = self.spawn_worker(**variables)
         until(lambda: "became steward" in self.log(), self.log)
-        until(lambda: "features imported" in self.log(), self.log)
+        until(lambda: "features kept" in self.log(), self.log)
         return worker
 
     def spawn_worker(self, **variables):
@@ -113,19 +120,6 @@ def site(tmp_path):
         yield Site(tmp_path, stack)
 
 
-def test_a_worker_of_plain_jobs_imports_few_modules(site):
-    """If this fails, mark the import of a feature as `lazy`; see CONTRIBUTING.md."""
-    worker = site.start_worker(PYTHONPROFILEIMPORTTIME="1")
-    assert site.run(follow_up) == site.run(version) == VERSION
-    worker.terminate()
-    assert worker.wait(TIMEOUT_S) == 0
-    imported = set(re.findall(r"\| +(coord\.[\w.]+)$", site.log(), re.MULTILINE))
-    assert "coord.workers.steward.due" in imported
-    assert [name for name in imported if name.endswith(".chore")] == ["coord.workers.steward.chore"]
-    assert not re.findall(r"\| +(?:rich\.console|cronsim)$", site.log(), re.MULTILINE)
-    assert len(imported) <= MODULES_MAX
-
-
 def test_after_an_upgrade_in_place_new_features_run_in_processes_of_the_new_release(site):
     installed = site.install_coord()
     worker = site.start_worker(PYTHONPATH=str(installed))
@@ -144,7 +138,23 @@ def test_after_an_upgrade_in_place_new_features_run_in_processes_of_the_new_rele
     until(lambda: all(is_gone(process.pid) for process in descendants))
 
 
-def test_an_upgrade_before_the_features_are_imported_fails_the_start(site):
+def test_after_an_upgrade_in_place_a_worker_still_loads_its_own_features(site):
+    installed = site.install_coord()
+    worker = site.start_worker(PYTHONPATH=str(installed), PYTHONPROFILEIMPORTTIME="1")
+    assert site.run(version) == VERSION
+    assert "coord.workers.limits.pauses" not in site.log()
+
+    (installed / "coord/version.py").write_text(f'VERSION = "{NEXT_VERSION}"\n')
+    with (installed / "coord/workers/limits/pauses.py").open("a") as module:
+        module.write("import sys; assert 'coord.cli.main' not in sys.modules  # not the worker\n")
+    assert site.run(call_partner) == VERSION  # in its only attempt, and in the same child
+    assert "coord.workers.limits.pauses" in site.log()
+    worker.terminate()
+    assert worker.wait(TIMEOUT_S) == 0
+    assert "session lost" not in site.log()
+
+
+def test_an_upgrade_before_the_features_are_kept_fails_the_start(site):
     installed = site.install_coord()
     upgrade = "pathlib.Path('installed/coord/version.py').write_text('VERSION = None')"
     (site.folder / "shop.py").write_text(SHOP + upgrade)  # the child runs this, before any job

@@ -3,7 +3,7 @@
 member         connects the other modules for one session
 registration   its entry in the registry, and the commands that it gets
 elections      its candidacy as steward and as waker
-chores         the work of those two roles
+chores         the work of the steward
 subscriptions  the event handlers of its application
 deleted_handlers  removes the subscriptions of those that it no longer has
 tag_index_start   marks since when the index of tags is complete

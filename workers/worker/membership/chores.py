@@ -1,4 +1,4 @@
-"""The chores of the steward and of the waker.
+"""The chores of the steward.
 
 A plain job may fail and be retried, so the chores for that always run. Each other chore of the
 steward names the prefixes under which its work appears; see `steward.on_demand` for the rule.
@@ -19,9 +19,7 @@ from coord.workers.steward.failing_jobs import FailingJobsChore
 from coord.workers.steward.on_demand import OnDemandChore
 lazy from coord.workers.events.chore import EventChore
 lazy from coord.workers.flows.dead_children import retry_children
-lazy from coord.workers.flows.retention import RetentionChore
 lazy from coord.workers.flows.stopped_children import StoppedChildrenChore
-lazy from coord.workers.flows.waker import WakeChore
 lazy from coord.workers.gates.chore import GateChore
 lazy from coord.workers.limits.chore import AdmissionChore
 lazy from coord.workers.limits.quotas.chore import QuotaChore
@@ -109,8 +107,3 @@ def import_chores() -> None:
     """Import the code of all chores now. This blocks, so the caller must not hold a lease."""
     for chore in on_demand_chores(Places(), WallTimer()):
         chore.import_code()
-
-
-def waker_chores() -> Sequence[Chore]:
-    """Return all chores of the waker."""
-    return WakeChore(), RetentionChore()

@@ -10,14 +10,22 @@ from coord.errors import CoordError
 from coord.process.one_release import has_refused_import
 from coord.recipes.parts.interfaces import KeptLease
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.steward.chore import Chore
 from coord.workers.steward.on_demand import OnDemandChore
 from coord.workers.steward.steward import Steward
 from coord.workers.worker.children.child_pool import ChildPool
-from coord.workers.worker.membership.chores import on_demand_chores, permanent_chores, waker_chores
+from coord.workers.worker.membership.chores import on_demand_chores, permanent_chores
 from coord.workers.worker.settings import WorkerSettings
+lazy from coord.workers.flows.retention import RetentionChore
+lazy from coord.workers.flows.waker import WakeChore
 
 HEAD_START_S = 0.2  # for the first jobs, with which an import would compete for the CPU
 PREPARE_S = 300.0  # between a candidate's checks of which chores it would need
+
+
+def waker_chores() -> Sequence[Chore]:
+    """Return all chores of the waker. No stand-in runs them, so they are among `job_features`."""
+    return WakeChore(), RetentionChore()
 
 
 class Elections:

@@ -20,8 +20,8 @@ from coord.workers.worker.membership.chores import (
     import_chores,
     on_demand_chores,
     permanent_chores,
-    waker_chores,
 )
+from coord.workers.worker.membership.elections import waker_chores
 from simulation.jobs.harness.job_world import JobWorld, at_work
 from tests.waiting import TIMEOUT_S
 
