@@ -31,6 +31,7 @@ ALWAYS_IN_CI = (
     "tests/docs/",
     "tests/examples/",
     "tests/house/",
+    "tests/ratchet/",
     "tests/releases/test_going_back.py",
     "tests/releases/test_rolling_upgrade.py",
     "tests/releases/test_stored_data.py",

@@ -1,0 +1,70 @@
+"""Prints the calls and requests of plain jobs, from enqueuing to the stored result, as JSON.
+
+It uses the test kit, where the real worker and store run on a virtual clock. Real processes would
+form other batches on a busy machine. So the network and the loop of a child are not counted.
+"""
+
+import json
+import sys
+from collections import Counter
+
+from coord.testing.local import LocalClient
+from coord.workers import App, Kit
+
+BULK_JOBS = 100
+REQUESTS = {LocalClient._read.__code__: "reads", LocalClient._write.__code__: "writes"}
+
+app = App()
+calls = Counter()
+requests = Counter()
+
+
+@app.job(name="empty")
+async def empty() -> None:
+    """A coroutine, because the timing of a thread would change the counts."""
+
+
+def count_call(code, _offset):
+    module = sys._getframe(1).f_globals.get("__name__", "")
+    if code in REQUESTS:
+        requests[REQUESTS[code]] += 1
+    elif module.startswith("coord.") and ".testing." not in module:
+        calls[module] += 1
+    else:
+        return sys.monitoring.DISABLE
+    return None
+
+
+def count(enqueue):
+    """Return the calls and requests for running some jobs, with the start of the worker."""
+    with Kit(app) as kit:
+        calls.clear()
+        requests.clear()
+        enqueue()
+        kit.run()
+        return calls.copy(), requests.copy()
+
+
+def main():
+    cases = {
+        "one plain job": empty.enqueue,
+        f"{BULK_JOBS} plain jobs": lambda: app.enqueue_many([empty.call()] * BULK_JOBS),
+    }
+    for enqueue in cases.values():
+        count(enqueue)  # imports modules, and fills caches
+    tool = sys.monitoring.PROFILER_ID
+    sys.monitoring.use_tool_id(tool, "ratchet")
+    sys.monitoring.register_callback(tool, sys.monitoring.events.PY_START, count_call)
+    sys.monitoring.set_events(tool, sys.monitoring.events.PY_START)
+    idle_calls, idle_requests = count(lambda: None)
+    figures = {}
+    for case, enqueue in cases.items():
+        job_calls, job_requests = count(enqueue)
+        figures[f"{case}: calls"] = job_calls - idle_calls
+        figures[f"{case}: requests"] = job_requests - idle_requests
+    sys.monitoring.free_tool_id(tool)
+    json.dump(figures, sys.stdout)
+
+
+if __name__ == "__main__":
+    main()
