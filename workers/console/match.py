@@ -5,6 +5,7 @@ reading, which does not depend on the job that it is compared with.
 """
 
 import re
+import sys
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
 from typing import Annotated, Self
@@ -13,6 +14,7 @@ import msgspec
 from attrs import frozen
 
 from coord.protocol.model import KeyValue
+from coord.workers.formatting.job_rows import format_args
 from coord.workers.formatting.redaction import redacted
 from coord.workers.jobs.fields.secret_patterns import HIDDEN, hide_secrets
 from coord.workers.jobs.lifecycle.error_kinds import kind_of, last_failure
@@ -181,6 +183,8 @@ class JobFilter:
         self._pasted = None
         if self._whole_text:
             self._pasted = re.compile(rf"(?<!\w){re.escape(self._whole_text)}{end}")
+        self._row_pattern = _compile_row_pattern(search)
+        self._row_parts = _split_stored(self._whole_text.replace("=", " "))
         texts = [self._text, *self._phrases]
         self._key_end = None if any(map(_ID_PART.fullmatch, texts)) else -_ITEM_CHARS
         self._required_parts = _split_stored(self._text, match.name, match.tag, match.worker)
@@ -222,6 +226,8 @@ class JobFilter:
         clauses += (f"the job contains the text “{phrase}”" for phrase in self._phrases)
         places = "an error or an argument" if self._phrases else "an error"
         alternative = f", or {places} contains “{self._whole_text}”" if self._whole_text else ""
+        if self._row_pattern:
+            alternative += ", or the job's row shows these arguments"
         sentence = f"Matches if {' and '.join(clauses)}{alternative}, ignoring case."
         return sentence.replace(_GAP, HIDDEN) if clauses else ""
 
@@ -238,6 +244,8 @@ class JobFilter:
             if not may_have(value, stored):
                 return False
         if self._pasted and all(map(stored.__contains__, self._pasted_parts)):
+            return True
+        if self._row_pattern and all(map(stored.__contains__, self._row_parts)):
             return True
         for may_meet in self._may_meet_conditions:
             if not may_meet(value, stored):
@@ -298,6 +306,9 @@ class JobFilter:
 
         required = find_all(self._arguments, [self._text])
         typed = find_all(self._conditions, self._phrases)
+        if not all(typed) and self._row_pattern:
+            row = format_args(status.args, sys.maxsize)
+            typed = [[f"arguments {row}"]] if self._row_pattern.search(_fold(row)) else typed
         if not all(typed) and (pasted := self._pasted):
             in_values = find_in_values(pasted.search) if self._phrases else []
             typed = [in_values or find_in_errors(pasted.search)]
@@ -327,6 +338,17 @@ def _casefold(text: str) -> str:
 def _fold(text: str) -> str:
     """Return a text as it is compared: case-folded, with single spaces, and without "(hidden)"."""
     return " ".join(_casefold(text).replace(HIDDEN, _GAP).split())
+
+
+def _compile_row_pattern(search: str) -> re.Pattern[str] | None:
+    """Return a pattern for the arguments in a job's row, if conditions cannot express the search.
+
+    That is so if it has a nested value, or was cut off. It matches only whole arguments.
+    """
+    if not re.search(r"=[\[{]|=.*…$", search):
+        return None
+    end = "" if search.endswith("…") else r"(?= \w+=|$)"
+    return re.compile(rf"(?<!\S){re.escape(search.removesuffix('…'))}{end}")
 
 
 def _parse_members(search: str) -> list[_Condition]:

@@ -8,6 +8,7 @@ import pytest
 from coord.protocol.model import KeyValue
 from coord.workers import Job, State
 from coord.workers.console.match import JobFilter, Match
+from coord.workers.formatting.job_rows import format_args
 from coord.workers.formatting.redaction import redacted
 from coord.workers.jobs.job import Attempt, JobId, decode_job, encode_job
 from coord.workers.jobs.queries.status import JobStatus
@@ -117,6 +118,30 @@ def test_text_that_is_copied_from_the_page_of_a_job_finds_it(value):
         assert wanted.may_match(job.kv), search
         assert wanted(job), search
     assert not JobFilter(Match(search=member))(other)
+
+
+@pytest.mark.parametrize(
+    "args",
+    [
+        {"order": {"customer": 42, "city": "New York"}, "to": "ann"},
+        {"to": "ann", "items": [42, {"sku": "a=b c"}], "password": "hunter2"},
+        {"customer": 42, "order": {"note": "very long " * 20}},
+        {"customer": 42, "text": "very long " * 20},
+        {"customer": 42, "text": "x" * 78, "cut_in_its_name": 1},
+    ],
+)
+def test_the_text_of_a_row_finds_its_job(args):
+    job = stored("send", args)
+    other = stored("send", json.loads(json.dumps(args).replace("42", "420")))
+    wanted = JobFilter(Match(search=format_args(args)))
+    assert wanted.may_match(job.kv)
+    assert (wanted(job), wanted(other)) == (True, False)
+
+
+def test_one_nested_argument_of_a_row_is_found_but_no_hidden_value():
+    job = stored("send", {"to": "ann", "login": {"password": "hunter2"}, "items": [1, 2]})
+    searches = ("items=[1,2]", "items=[1]", "tems=[1,2]", 'login={"password":"hun…')
+    assert [JobFilter(Match(search=text))(job) for text in searches] == [True, False, False, False]
 
 
 def test_a_filter_is_trimmed_but_a_blank_one_does_not_match_everything():
