@@ -100,7 +100,7 @@ _QUESTIONS = {
 _CONTINUATIONS: dict[ResumeKind, tuple[str, str]] = {
     "stopped": ("Continue", "They run with their original arguments."),
     "failed": ("Retry", "Each job runs again and repeats what it did before it failed."),
-    "interrupted": ("Repeat", "They may already have sent their message, and then send it twice."),
+    "interrupted": ("Repeat", "They may already have had their effect, which then happens twice."),
 }
 _ON_RETRIES = ("wake", "end-retries")  # their jobs change with every attempt
 _ACCESS_ERRORS = (ErrorCode.PERMISSION_DENIED, ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
