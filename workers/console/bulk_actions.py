@@ -2,7 +2,8 @@
 
 The progress is stored after each page, so that every console can report an action whose console has
 stopped. It is also kept in memory, because a role for some queues may not store it. The activity
-log gets the first page immediately, so that a crash cannot hide who acted, and the rest at the end.
+log gets the first page immediately, so that a crash cannot hide who acted. The same record gets the
+rest at the end.
 
 Pages show an action's progress for an hour. They report an unfinished action within a minute, and
 for a week. A role for some queues gets that report only on a page that stayed open.
@@ -48,6 +49,8 @@ class BulkAction(msgspec.Struct):
         refused: how many were not; `refusal` is the first reason.
         warning: the first warning, if any.
         descendants, spared, dead: the further counts of a cancellation.
+        counted: how many jobs its plan has shown; 0 if that was not passed. If it has finished
+            without an error, those that are neither done nor refused were skipped.
         updated_unix_ms: when it last reported its progress.
         ended_unix_ms: when it ended; 0 while it runs.
         error: why it ended before its last job; "" if it did not.
@@ -65,6 +68,7 @@ class BulkAction(msgspec.Struct):
     descendants: int = 0
     spared: int = 0
     dead: int = 0
+    counted: int = 0
 
     @property
     def kept_ms(self) -> int:
@@ -123,14 +127,14 @@ class BulkActions:
 
         async def run() -> None:
             try:
-                async with job_space.activity.acting("console"):
+                async with job_space.activity.acting("console") as record_changes:
                     page = await change(after)
-                action.add(page)
-                first_page.set_result(page)
-                if page.after:
-                    async with job_space.activity.acting("console"):
+                    await record_changes()
+                    action.add(page)
+                    first_page.set_result(page)
+                    if page.after:
                         await _finish(job_space, user, action, change, page.after)
-                    return
+                        return
             except Exception as error:
                 if first_page.done():
                     raise

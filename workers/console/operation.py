@@ -74,6 +74,7 @@ _Title = Annotated[
 _PREVIEW = Parameter("preview", "query", bool, False)
 _EXPECT = Parameter("expect", "query", Annotated[str, msgspec.Meta(max_length=128)], False)
 _BACKGROUND = Parameter("background", "query", _Title, False)
+_COUNTED = Parameter("counted", "query", Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)], False)
 
 
 @frozen
@@ -118,7 +119,11 @@ class Operation:
         query_parameters = (
             Parameter(query_field.name, "query", query_field.type, False) for query_field in fields
         )
-        return [*self.parameters.values(), *query_parameters, *[_BACKGROUND] * self.is_paged]
+        return [
+            *self.parameters.values(),
+            *query_parameters,
+            *[_BACKGROUND, _COUNTED] * self.is_paged,
+        ]
 
     async def respond(self, request: Request) -> Response:
         """Handle a request: 400 if it violates the description, 422 if coord rejects its values."""
@@ -146,6 +151,7 @@ class Operation:
             is_preview = bool(_read_parameter(request, _PREVIEW))
             token = _read_parameter(request, _EXPECT)
             title = _read_parameter(request, _BACKGROUND)
+            counted = _read_parameter(request, _COUNTED) or 0
         except Misuse as error:
             is_large = error.code is ErrorCode.REQUEST_TOO_LARGE
             return failure_response(error, 413 if is_large else 400)
@@ -157,7 +163,8 @@ class Operation:
             source: Source = "console" if is_page else "program"
             async with activity.acting(source) if is_merged else nullcontext():
                 if title and token and not is_preview:
-                    answer = await self._start(request, arguments, BulkAction(token, title))
+                    action = BulkAction(token, title, counted=counted)
+                    answer = await self._start(request, arguments, action)
                 else:
                     answer = await self._answer(request, arguments, is_preview, token)
         except CoordError as error:

@@ -10,8 +10,8 @@ resumes or purges, opens or closes a gate, approves, undoes, or cancels or retri
 
 You can undo the latest change to a queue, schedule or gate if it paused or resumed the queue,
 edited the schedule, or opened or approved the gate. You can also undo the latest edit of a setting,
-a drain, an import or another bulk action. The filter finds a bulk action by the name of any
-schedule that it was given, and an approval by the name of its pipeline or schedule.
+a drain, an import or another bulk action on schedules. The filter finds a bulk action by the
+name of any schedule that it was given, and an approval by the name of its pipeline or schedule.
 """
 
 import functools
@@ -28,7 +28,7 @@ import msgspec
 from coord.client import ops
 from coord.errors import CoordError
 from coord.process.user import on_behalf_of, this_person
-from coord.protocol.requests import SortOrder
+from coord.protocol.requests import PutReply, SortOrder
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
 from coord.recipes.parts.interfaces import KeyStore
@@ -135,15 +135,26 @@ class ActivityLog:
         self._leases = ExpiryLeases(cast("LeaseMaker", client), timer)
 
     @asynccontextmanager
-    async def acting(self, source: Source) -> AsyncIterator[None]:
-        """Record the changes made in a block when it exits, even if it exits with an error."""
+    async def acting(self, source: Source) -> AsyncIterator[Callable[[], Awaitable[None]]]:
+        """Record the changes made in a block when it exits, even if it exits with an error.
+
+        It yields a function that records the changes so far. Later changes extend those records.
+        """
         token = _collected.set(records := list[Activity]())
+        keys: dict[int, bytes] = {}
+        stored_counts: dict[int, int] = {}
+
+        async def flush() -> None:
+            for index, record in enumerate(records):
+                if stored_counts.get(index) != record.count:
+                    stored_counts[index] = record.count
+                    keys[index] = await self._write(record, source, keys.get(index, b""))
+
         try:
-            yield
+            yield flush
         finally:
             _collected.reset(token)
-            for record in records:
-                await self._write(record, source)
+            await flush()
 
     async def record(
         self,
@@ -217,26 +228,30 @@ class ActivityLog:
             for kv in page.kvs:
                 yield kv.key.removeprefix(prefix).decode(), _decode_record(kv.value)
 
-    async def _write(self, record: Activity, source: Source) -> None:
-        """Fill in the record's author and source, and store it. Failures are only logged."""
+    async def _write(self, record: Activity, source: Source, key: bytes = b"") -> bytes:
+        """Fill in the record's author and source, and store it under `key`, or else a new key.
 
-        async def write() -> None:
+        Returns the key. A failure is only logged, and returns the given one.
+        """
+
+        async def write() -> bytes:
             record.user = await user_of(self._client)
             record.source = source
             record.by = record.by or on_behalf_of.get() or record.user or this_person()
             lease = await self._leases.lease_for(KEPT_MS)
-            put = ops.put(
-                self._places.activity, msgspec.json.encode(record), lease=lease, sequence=True
-            )
-            await self._client.txn(success=[put])
+            value = msgspec.json.encode(record)
+            put = ops.put(key or self._places.activity, value, lease=lease, sequence=not key)
+            (reply,) = (await self._client.txn(success=[put])).replies
+            return key or cast("PutReply", reply).key
 
         try:
             with if_permitted():  # a signaller may not write here
-                await self._leases.retrying(write)
+                return await self._leases.retrying(write)
         except CoordError as error:
             log.warning(
                 "%s was done, but not recorded in the activity log: %s", record.action, error
             )
+        return key
 
 
 def recorded[Method: Callable[..., Coroutine[Any, Any, Any]]](

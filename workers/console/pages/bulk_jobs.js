@@ -13,22 +13,34 @@ export const ACTIONS = {
 
 export const verbOf = (action) => action[0].toUpperCase() + action.slice(1);
 
+/** What a bulk action has changed, and its problems, as two lists of phrases.
+ * @param {Record<string, any>} action as in /bulk/actions; `counted` must be 0 unless it has finished */
+export function describeCounts({ done, descendants, dead, spared, refused, refusal, warning, counted }) {
+  const skipped = counted - done - refused;
+  const changes = [
+    plural(done, "job"),
+    descendants > 0 && plural(descendants, "descendant"),
+    dead > 0 && `${plural(dead, "dead job")} excluded from retries`,
+  ];
+  const problems = [
+    spared > 0 && `${formatNumber(spared)} spared`,
+    refused > 0 && `${formatNumber(refused)} rejected (${refusal})`,
+    skipped > 0 && `${formatNumber(skipped)} skipped because they started or changed after they were counted`,
+    warning,
+  ];
+  return { changes: changes.filter(Boolean), problems: problems.filter(Boolean) };
+}
+
 /** The `done` option of a button that acts on a search or an error group. */
 export const searchReport =
   (verb) =>
-  ({ done, refused, warnings, descendants = 0, spared = 0, dead = 0 }, { details: { count } }) => {
-    const changes = [
-      plural(done, "job"),
-      descendants > 0 && plural(descendants, "descendant"),
-      dead > 0 && `${plural(dead, "dead job")} excluded from retries`,
-    ].filter(Boolean);
-    const problems = [
-      spared > 0 && `${formatNumber(spared)} spared`,
-      refused.length > 0 && `${formatNumber(refused.length)} rejected (${refused[0].error})`,
-      done < count &&
-        !refused.length &&
-        `${formatNumber(count - done)} skipped because they started or changed after they were counted`,
-      warnings[0],
-    ].filter(Boolean);
+  ({ refused, warnings, ...counts }, { details }) => {
+    const { changes, problems } = describeCounts({
+      ...counts,
+      refused: refused.length,
+      refusal: refused[0]?.error,
+      warning: warnings[0],
+      counted: details.count,
+    });
     notify(`${verb}: ${[...changes, ...problems].join(", ")}`, problems.length ? "bad" : "good");
   };

@@ -1,9 +1,10 @@
 // Shows the bulk actions that the console continues by itself, on every page and also after a reload.
 
 import { get } from "./api.js";
+import { describeCounts } from "./bulk_jobs.js";
 import { link } from "./components.js";
 import { h, morph } from "./dom.js";
-import { formatNumber, plural, sentence } from "./format.js";
+import { sentence } from "./format.js";
 
 const ASK_MS = 500;
 const MISSES_MAX = 20; // the console may be restarting
@@ -62,21 +63,19 @@ export function forgetActions() {
 
 const isRunning = () => [...followed.values()].some(({ action }) => !action.ended_unix_ms);
 
-function line({ token, title, done, refused, refusal, warning, spared, ended_unix_ms: ended, error }) {
+function line(action) {
+  const { token, title, counted, ended_unix_ms: ended, error } = action;
   const state = error ? "unfinished" : ended ? "finished" : "running on the server";
-  const counts = [
-    `${error ? "at least " : ""}${plural(done, "job")} done`,
-    refused > 0 && `${formatNumber(refused)} rejected (${refusal})`,
-    spared > 0 && `${formatNumber(spared)} spared`,
-  ];
+  const { changes, problems } = describeCounts({ ...action, counted: state === "finished" ? counted : 0 });
+  const counts = [`${error ? "at least " : ""}${changes[0]} done`, ...changes.slice(1), ...problems];
   return h(
     "p",
-    { "data-key": token, class: error || refused ? "bad" : "" },
+    { "data-key": token, class: error || problems.length ? "bad" : "" },
     h(
       "span",
       null,
       h("strong", null, title),
-      ` is ${state}: ${[...counts, warning].filter(Boolean).join(", ")}.`,
+      ` is ${state}: ${counts.join(", ")}.`,
       error && ` ${sentence(error)}. Repeat the action for the remaining jobs.`,
     ),
     ended > 0 && [

@@ -59,8 +59,8 @@ export async function confirmPlan(label, path, body = {}, options = {}) {
   const subject = options.subject ?? subjectOf(path, body);
   const send = options.send ?? ((to, content) => change(subject, to, content));
   const confirm = (plan, content) => {
-    const background = PAGED.test(path) ? `&background=${encodeURIComponent(titleOf(plan))}` : "";
-    return send(`${path}?expect=${plan.token}${background}`, content);
+    const background = PAGED.test(path) && { background: titleOf(plan), counted: plan.details?.count ?? 0 };
+    return send(`${path}?${new URLSearchParams({ expect: plan.token, ...background })}`, content);
   };
   try {
     const preview = (content) => send(`${path}?preview=true`, content).catch(withoutEffect);

@@ -104,14 +104,16 @@ def test_a_deletion_finishes_without_its_page_and_leaves_no_record(monkeypatch):
         await enqueue(office, "work", *[{}] * 7)
         path, body = "/bulk/jobs/delete", {"match": {"queue": ["mail"]}}
         options = {"expect": (await show(office, path, body))["token"], "background": "Delete 7"}
+        options["counted"] = 7
         (late_id,) = await enqueue(office, "work", {})
         assert (await office.post(path, body, **options)).json()["done"] == 4
         assert (await office.post(path, body, **options)).status_code == 409
         await office.kit.advance(seconds=5)
         action = await wait_until_ended(office)
         assert (action["title"], action["done"], action["error"]) == ("Delete 7", 7, "")
+        assert action["counted"] == 7
         assert [job["id"] for job in (await office.get("/jobs?queue=mail"))["jobs"]] == [late_id]
-        assert await read_activity(office) == [("delete", 3), ("delete", 4)]
+        assert await read_activity(office) == [("delete", 7)]
 
     in_office(play)
 
@@ -175,6 +177,7 @@ def test_another_console_tells_whether_an_action_has_finished(monkeypatch, endin
         if ending == "finished":
             may_continue.set()
             assert await read_elsewhere(1) == [(7, True, "")]
+            assert await read_activity(office) == [("cancel", 7)]
             assert await read_elsewhere(3700) == []
             return
         if ending == "stopped":
