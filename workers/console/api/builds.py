@@ -13,6 +13,10 @@ from coord.workers.builds.reports import BuildReport, read_builds
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import Body, operation
 from coord.workers.console.responses import read_request_catalog
+from coord.workers.jobs.fields.secret_patterns import hide_secrets
+from coord.workers.jobs.queries.status import why_in_short
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 
 WITH_ARGUMENTS_MAX = 20  # in one list, because each needs a read of all its versions
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX)]
@@ -39,9 +43,14 @@ class BuildServer(msgspec.Struct):
 
 
 class BuildRow(msgspec.Struct):
-    """A build with its newest `version`, and the ID of its last `job`."""
+    """A build with its newest `version`, and the ID of its last `job`.
+
+    `title` is its name with decoded arguments. `error` says why its last attempt has failed.
+    """
 
     name: str
+    title: str
+    error: str
     state: str
     version: int
     job: str
@@ -113,16 +122,16 @@ async def list_builds(request: Request, search: str = "") -> BuildList:
     """Return builds with their retained versions, and the version that each server uses.
 
     `search` is a part of the name. Of the builds with arguments, at most 20 are returned: an exact
-    match first, and then those with a problem.
+    match first, and then those with a problem. Deleted builds come last.
     """
     jobs = console_of(request).jobs
     builds = await read_builds(jobs)
     now_unix_ms = jobs.job_space.timer.now_unix_ms()
 
-    def rank(build: BuildReport) -> tuple[bool, bool]:
+    def rank(build: BuildReport) -> tuple[bool, bool, bool]:
         has_problem = build.state(now_unix_ms) != "current" or build.stuck_servers(now_unix_ms)
         is_exact = build.name == search or unquote(build.name).endswith(f"={search}")
-        return not is_exact, not (has_problem or build.unreachable_servers())
+        return not is_exact, build.is_deleted, not (has_problem or build.unreachable_servers())
 
     matches = [
         build
@@ -132,16 +141,27 @@ async def list_builds(request: Request, search: str = "") -> BuildList:
     with_arguments = sorted((build for build in matches if build.has_arguments), key=rank)
     shown = [build for build in matches if not build.has_arguments]
     shown += with_arguments[:WITH_ARGUMENTS_MAX]
-    rows = [await build_actions.describe_build(jobs, build) for build in shown]
+    shown.sort(key=lambda build: build.is_deleted)
+    rows = [await _describe(jobs, build) for build in shown]
     omitted = len(matches) - len(shown)
-    return BuildList(msgspec.convert(rows, list[BuildRow]), bool(builds.denied), omitted)
+    return BuildList(rows, bool(builds.denied), omitted)
+
+
+async def _describe(jobs: JobStore, build: BuildReport) -> BuildRow:
+    error = why_in_short(build.job) if build.job and build.job.state is not State.DONE else ""
+    texts = {"title": _title_of(build), "error": hide_secrets(error or build.status.error)}
+    return msgspec.convert(await build_actions.describe_build(jobs, build) | texts, BuildRow)
+
+
+def _title_of(build: BuildReport) -> str:
+    return unquote(build.name) if build.has_arguments else build.name
 
 
 async def _plan_rebuild(request: Request, body: Rebuild) -> Plan:
     build = await build_actions.find_build(console_of(request).jobs, body.name)
     return Plan(
-        question=f"Rebuild {build.name}?",
-        rows=[Change(build.name, None, "a new version is computed")],
+        question=f"Rebuild {_title_of(build)}?",
+        rows=[Change(_title_of(build), None, "a new version is computed")],
         effects=["All servers load the new version when it is ready."],
     )
 
@@ -158,11 +178,11 @@ async def rebuild(request: Request, body: Rebuild) -> RequestedRebuild:
 async def _plan_rollback(request: Request, body: BuildRollback) -> Plan:
     jobs = console_of(request).jobs
     report = await build_actions.find_build(jobs, body.name)
-    build = msgspec.convert(await build_actions.describe_build(jobs, report), BuildRow)
+    build = await _describe(jobs, report)
     is_possible = any(each.version == body.to and each.can_roll_back for each in build.versions)
     return Plan(
-        question=f"Return all servers of {build.name} to version {body.to}?",
-        rows=[Change(build.name, f"version {build.version}", f"the data of version {body.to}")],
+        question=f"Return all servers of {build.title} to version {body.to}?",
+        rows=[Change(build.title, f"version {build.version}", f"the data of version {body.to}")],
         effects=[
             "All later versions are withdrawn, and waiting or running rebuilds are cancelled.",
             "Future rebuilds still run, including scheduled ones.",
@@ -188,8 +208,10 @@ async def _plan_deletion(request: Request, body: BuildDeletion) -> Plan:
     build = await build_actions.find_build(console_of(request).jobs, body.name)
     version = build.status.version
     return Plan(
-        question=f"Delete {build.name} with all its versions?",
-        rows=[Change(build.name, f"version {version}" if version else "no version", "deleted")],
+        question=f"Delete {_title_of(build)} with all its versions?",
+        rows=[
+            Change(_title_of(build), f"version {version}" if version else "no version", "deleted")
+        ],
         effects=[
             "Servers stop using it, and waiting or running rebuilds are cancelled.",
             "A later request builds it again, including a scheduled one.",

@@ -4,7 +4,7 @@ import { get, getIfAllowed } from "./api.js";
 import { formValues, h } from "./dom.js";
 import { absoluteTime, emptyText, link, pageHeader, section, table } from "./components.js";
 import { servicePath, settingPath, withQuery } from "./coordination.js";
-import { formatNumber, formatPeriod, plural, runTitle } from "./format.js";
+import { formatNumber, formatPeriod, percentDecoded, plural, runTitle } from "./format.js";
 import { icon } from "./icons.js";
 import { offerButton } from "./questions.js";
 import { changeList } from "./schedule_history.js";
@@ -65,6 +65,9 @@ export function view({ records, after, unfinished, titles }, { query }, { go, re
   ];
 }
 
+/** The name of a build with arguments is percent-encoded, unlike one that is a key prefix. */
+const shownName = (kind, name) => (kind === "build" && !name.includes("/") ? percentDecoded(name) : name);
+
 function pageOf(kind, name) {
   if (kind === "setting") return settingPath(name);
   if (kind === "instance") return servicePath(name);
@@ -76,7 +79,10 @@ function pageOf(kind, name) {
 /** @param {Answer<"/api/v1/activity">["records"]} records */
 export function activityTable(records, refresh) {
   const subject = ({ kind, names: [name], title, count, pipeline }) => [
-    link(pageOf(kind, name), [`${kind} `, h("bdi", null, pipeline ? runTitle(pipeline) : title || name)]),
+    link(pageOf(kind, name), [
+      `${kind} `,
+      h("bdi", null, pipeline ? runTitle(pipeline, name) : title || shownName(kind, name)),
+    ]),
     count > 1 ? ` and ${formatNumber(count - 1)} more` : "",
   ];
   const describe = (record) => {

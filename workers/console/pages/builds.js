@@ -56,8 +56,8 @@ export function buildBadge({ state }) {
 }
 
 function buildSection(build, refresh) {
-  const { name } = build;
-  const options = { subject: `build ${name}`, onDone: refresh };
+  const { name, title } = build;
+  const options = { subject: `build ${title}`, onDone: refresh };
   const fields = () =>
     h(
       "label",
@@ -82,18 +82,26 @@ function buildSection(build, refresh) {
   return h(
     "section",
     { "data-key": name },
-    h("h2", null, name, " ", buildBadge(build)),
+    h("h2", null, h("bdi", null, title), " ", buildBadge(build)),
+    build.error && h("p", { class: "error-line bad", dir: "auto" }, build.error),
     h(
       "p",
       { class: "acts" },
-      planButton("Rebuild", "/api/v1/builds/rebuild", { name }, { ...options, done: `Requested a rebuild of ${name}` }),
-      !name.includes("/") && planButton("Delete", "/api/v1/builds/delete", { name }, options),
+      planButton(
+        "Rebuild",
+        "/api/v1/builds/rebuild",
+        { name },
+        { ...options, done: `Requested a rebuild of ${title}` },
+      ),
+      !name.includes("/") &&
+        build.state !== "deleted" &&
+        planButton("Delete", "/api/v1/builds/delete", { name }, options),
       build.job && link(`/jobs/${build.job}`, "Last job"),
       name.includes("/") && link(withQuery("/locks", { prefix: name }), "Attempts and progress"),
     ),
-    build.versions.length > 0 && table(`Versions of ${name}`, versionColumns, build.versions, (row) => row.version),
+    build.versions.length > 0 && table(`Versions of ${title}`, versionColumns, build.versions, (row) => row.version),
     build.servers.length
-      ? table(`Servers of ${name}`, serverColumns, build.servers, (row) => build.servers.indexOf(row))
+      ? table(`Servers of ${title}`, serverColumns, build.servers, (row) => build.servers.indexOf(row))
       : emptyText("No server reports that it follows this build."),
   );
 }

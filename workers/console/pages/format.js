@@ -50,9 +50,22 @@ export function formatDue({ due_unix_ms: unixMs, zone: timeZone = "UTC" }) {
   return `${formatDate(day(due, timeZone))}, ${clock}`;
 }
 
-/** The name of a pipeline, with its scheduled time if it has one. */
-export const runTitle = (label) => (label.due_unix_ms ? `${label.name} of ${formatDue(label)}` : label.name);
-export const pipelineTitle = ({ name, info }) => runTitle({ ...info, name });
+/** Decode a part of a URL or of a build's name. A text with an invalid percent sign is returned unchanged. */
+export function percentDecoded(text) {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
+}
+
+/** The name of a pipeline, with its scheduled time, or else with its ID without the padding zeros. */
+export function runTitle(label, id) {
+  if (label.due_unix_ms) return `${label.name} of ${formatDue(label)}`;
+  return `${label.name} #${id.replace(/^0+|0000$/g, "")}`;
+}
+
+export const pipelineTitle = ({ id, name, info }) => runTitle({ ...info, name }, id);
 
 /** The number of an attempt, or of `count` consecutive ones: "2", "1–3" or "1 (restart 1)".
  * Numbers repeat after a manual retry or an interruption, so the label also counts the restarts in the list. */

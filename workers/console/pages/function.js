@@ -1,7 +1,7 @@
 // One job function: how often and how long it has run, and how it fails.
 
 import { get, getIfAllowed } from "./api.js";
-import { facts, link, pageHeader, section } from "./components.js";
+import { emptyText, facts, link, pageHeader, section } from "./components.js";
 import { errorTable } from "./errors.js";
 import { startDraft, startForm } from "./start_form.js";
 import { lastDay, links, workerLinks } from "./statistics.js";
@@ -16,12 +16,14 @@ export async function load({ name }) {
     get(`/api/v1/errors?${query}`),
     get(`/api/v1/signature?job=${encodeURIComponent(name)}`),
   ]);
-  return { statistics, groups, start: await startDraft({ name, signature }) };
+  const isKnown = signature.names.includes(name) || groups.length > 0 || statistics?.queues.length !== 0;
+  return { statistics, groups, isKnown, start: await startDraft({ name, signature }) };
 }
 
 /** @param {Loaded<typeof load>} data */
-export const view = ({ statistics, groups, start }, route, tools) => [
+export const view = ({ statistics, groups, isKnown, start }, route, tools) => [
   pageHeader(title(route), link(`/jobs?${new URLSearchParams({ name: route.name })}`, "Show jobs")),
+  !isKnown && emptyText("No worker knows a function with this name. ", link("/functions", "Show all functions"), "."),
   statistics &&
     facts(
       ["Queues", statistics.queues.length > 0 && links(statistics.queues, (queue) => `/queues/${queue}`)],

@@ -4,7 +4,7 @@ import { BASE_PATH, clearSession, get, getSession, loadRights, post } from "./ap
 import { errorText, link, notify, PAGE_OPENED } from "./components.js";
 import { h, morph } from "./dom.js";
 import { hasUnkeptDrafts } from "./drafts.js";
-import { formatClock, zone } from "./format.js";
+import { formatClock, percentDecoded, zone } from "./format.js";
 import { dropClick, holdEarlyClicks, releaseClick } from "./held_clicks.js";
 import { logInPage } from "./log_in.js";
 import {
@@ -42,7 +42,7 @@ let loading = false,
   isOutdated = false;
 
 function readRoute() {
-  const [, part = "", name = ""] = location.pathname.slice(BASE_PATH.length).split("/").map(decodeURIComponent);
+  const [, part = "", name = ""] = location.pathname.slice(BASE_PATH.length).split("/").map(percentDecoded);
   return { part, name, query: new URLSearchParams(location.search) };
 }
 

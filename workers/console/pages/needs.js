@@ -203,7 +203,7 @@ const effectsText = (effects) =>
 const detail = (text) =>
   text.trim().includes("\n") ? h("pre", { tabindex: 0 }, text) : h("p", { class: "quiet" }, text);
 
-const nameOf = ({ name, title, run }) => (run ? runTitle(run) : title || name);
+const nameOf = ({ name, title, run }) => (run ? runTitle(run, name) : title || name);
 const titleOf = (need) => (need.name ? `${need.kind} ${nameOf(need)}` : need.kind);
 
 /** The page of what a need is about, if it has one. */

@@ -5,6 +5,9 @@ import { addApprovals, runState } from "./approvals.js";
 import { formValues, h } from "./dom.js";
 import { formatShortDuration, pipelineTitle } from "./format.js";
 import { badge, emptyText, link, pageHeader, relativeTime, section, stageState, table } from "./components.js";
+import { displayJson } from "./json.js";
+
+const PARAMS_CHARS_MAX = 100;
 
 export const topic = "pipelines";
 export const title = () => "Pipelines";
@@ -72,13 +75,26 @@ export function view({ running, ended, text }, _route, { go }) {
   ];
 }
 
+/** The parameters of a run, which tell it from other runs of its pipeline. */
+function paramsLine(params) {
+  const text = Object.entries(params)
+    .map(([name, value]) => `${name}=${typeof value === "string" ? value : displayJson(value)}`)
+    .join(" ");
+  const shortened = text.length > PARAMS_CHARS_MAX ? `${text.slice(0, PARAMS_CHARS_MAX)}…` : text;
+  return text && h("small", null, h("bdi", null, shortened));
+}
+
 function list(caption, pipelines) {
   return table(
     caption,
     [
       [
         "pipeline",
-        (each) => [link(`/pipelines/${each.id}`, pipelineTitle(each)), h("span", { class: "cause" }, each.cause)],
+        (each) => [
+          link(`/pipelines/${each.id}`, pipelineTitle(each)),
+          paramsLine(each.info?.params ?? {}),
+          h("span", { class: "cause" }, each.cause),
+        ],
       ],
       ["state", (each) => badge(runState(each))],
       [
