@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import batched
 
 from attrs import evolve, field, frozen
 
@@ -10,7 +11,7 @@ from coord.client import ops
 from coord.client.reserve import using_reserve
 from coord.errors import MaybeDone, Misuse, Unavailable
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import RangeReply, TxnOp, TxnReply
+from coord.protocol.requests import Range, RangeReply, TxnOp, TxnReply
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.key_counts import count_by_folder
@@ -18,7 +19,6 @@ from coord.recipes.parts.paging import Pages, read_each, read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.admission.direct_admission import SEE_TOKEN_LOG
-from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.limit_names import QUEUE, rule_names
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
 from coord.workers.jobs.interfaces import JobClient
@@ -152,16 +152,13 @@ async def read_limits(
                 ops.get(places.pauses(name), prefix=True, count_only=True),
             ]
         reply = await client.txn(success=reads)
-        answers = iter(reply.replies)
-        for name in batch:
-            rule = _decode_applicable_rule(name, next(answers))
-            bucket, admitted, waiting, pauses = (_as_range_reply(next(answers)) for _ in range(4))
-            kvs = list(waiting.kvs)
-            if kvs and waiting.more and queue_of(name) is None:
-                waiting_prefix = places.waiting(name)
-                kvs += await _read_later_queue_heads(
-                    client, waiting_prefix, kvs[-1].key, windows[name]
-                )
+        answers = dict(zip(batch, batched(reply.replies, 5, strict=True), strict=True))
+        first_heads = {name: _as_range_reply(answers[name][3]) for name in batch}
+        heads = await _add_later_queue_heads(client, places, first_heads, windows)
+        for name, (rules, *ranges) in answers.items():
+            rule = _decode_applicable_rule(name, rules)
+            bucket, admitted, waiting, pauses = map(_as_range_reply, ranges)
+            kvs = heads[name]
             entries = filter(None, (_parse_entry(places.waiting(name), kv) for kv in kvs))
             counts = admitted.count, waiting.count, pauses.count
             views[name] = _build_view(
@@ -205,16 +202,16 @@ async def _add_admitted_units(
     client: JobClient, places: Places, views: dict[str, LimitView]
 ) -> dict[str, LimitView]:
     """Fill in `units` for the limits with a cost, by reading their admitted entries."""
-
-    async def add_units(view: LimitView) -> LimitView:
-        if not view.admitted:
-            return evolve(view, units=0)
-        pages = Pages(client, places.admitted(view.name), limit=ENTRIES_MAX)
-        costs = [read_admission(kv.value)[1] async for page in pages for kv in page.kvs]
-        return evolve(view, units=sum(costs))
-
-    views_with_cost = [view for view in views.values() if view.rule and view.rule.cost]
-    return views | {view.name: view for view in await with_each(views_with_cost, add_units)}
+    units = {name: 0 for name, view in views.items() if view.rule and view.rule.cost}
+    in_use = [name for name in units if views[name].admitted]
+    reads = [ops.get(places.admitted(name), prefix=True, limit=ENTRIES_MAX) for name in in_use]
+    for name, reply in zip(in_use, await read_each(client, reads), strict=True):
+        kvs = reply.kvs
+        if reply.more:
+            pages = Pages(client, places.admitted(name), limit=ENTRIES_MAX)
+            kvs = tuple([*page.kvs async for page in pages])
+        units[name] = sum(read_admission(kv.value)[1] for kv in kvs)
+    return views | {name: evolve(views[name], units=total) for name, total in units.items()}
 
 
 async def _add_windows(
@@ -233,16 +230,17 @@ async def _add_windows(
     }
 
 
-async def limit_names(client: JobClient, places: Places) -> list[str]:
+async def limit_names(
+    client: JobClient, places: Places, after: str = "", enough: int | None = None
+) -> list[str]:
     """Return the names of all limits that have a rule or jobs, in order.
 
-    Those of debounce and order keys are left out: there may be one for each job.
+    Those of debounce and order keys are left out: there may be one for each job. For a page, pass
+    the last name of the previous one as `after`; the result may have more than `enough` names.
     """
-    return list(
-        dict.fromkeys(
-            name_of(places, folder) for folder in await _count_by_limit_folder(client, places, 1)
-        )
-    )
+    first_key = ops.prefix_end(places.limit(after)) if after else b""
+    folders = await _count_by_limit_folder(client, places, 1, first_key, enough)
+    return list(dict.fromkeys(name_of(places, folder) for folder in folders))
 
 
 async def count_limits(client: JobClient, places: Places, now_unix_ms: int) -> list[LimitView]:
@@ -268,14 +266,19 @@ async def count_limits(client: JobClient, places: Places, now_unix_ms: int) -> l
     return list((await _add_admitted_units(client, places, views)).values())
 
 
-async def _count_by_limit_folder(client: JobClient, places: Places, depth: int) -> dict[bytes, int]:
+async def _count_by_limit_folder(
+    client: JobClient, places: Places, depth: int, first_key: bytes = b"", enough: int | None = None
+) -> dict[bytes, int]:
     """Count the keys under limit/ by folder, skipping order keys and debounce keys."""
     skipped_prefixes = sorted(places.limits + name.encode() for name in BUILT_IN_LIMITS)
     counts: dict[bytes, int] = {}
     for start, end in zip(
         (b"", *map(ops.prefix_end, skipped_prefixes)), (*skipped_prefixes, b""), strict=True
     ):
-        counts |= await count_by_folder(client, places.limits, depth, start=start, end=end)
+        missing = None if enough is None else enough - len(counts)
+        counts |= await count_by_folder(
+            client, places.limits, depth, start=max(start, first_key), end=end, enough=missing
+        )
     return counts
 
 
@@ -284,19 +287,30 @@ def name_of(places: Places, key: bytes) -> str:
     return key[len(places.limits) :].partition(b"/")[0].decode(errors="replace")
 
 
-async def _read_later_queue_heads(
-    client: JobClient, prefix: bytes, last_key: bytes, window: int
-) -> list[KeyValue]:
-    """Return the first entries of every queue after the one that `last_key` belongs to."""
-    entries: list[KeyValue] = []
-    end = ops.prefix_end(prefix)
+async def _add_later_queue_heads(
+    client: JobClient, places: Places, first: Mapping[str, RangeReply], windows: Mapping[str, int]
+) -> dict[str, list[KeyValue]]:
+    """Return each limit's first waiting entries of every queue, given the first read of them.
+
+    Each round trip advances all limits to their next queue.
+    """
+    entries = {name: list(reply.kvs) for name, reply in first.items()}
+
+    def build_next_read(name: str) -> Range:
+        prefix = places.waiting(name)
+        queue = entries[name][-1].key.removeprefix(prefix).partition(b":")[0]
+        start = ops.prefix_end(prefix + queue + b":")
+        return ops.get(start, range_end=ops.prefix_end(prefix), limit=windows[name])
+
+    unfinished = [name for name in first if entries[name] and first[name].more]
+    unfinished = [name for name in unfinished if queue_of(name) is None]
     for _ in range(QUEUES_MAX):
-        queue = last_key[len(prefix) :].partition(b":")[0]
-        reply = await client.get(ops.prefix_end(prefix + queue + b":"), range_end=end, limit=window)
-        entries += reply.kvs
-        if not reply.more:
+        if not unfinished:
             break
-        last_key = reply.kvs[-1].key
+        replies = await read_each(client, list(map(build_next_read, unfinished)))
+        for name, reply in zip(unfinished, replies, strict=True):
+            entries[name] += reply.kvs
+        unfinished = [name for name, reply in zip(unfinished, replies, strict=True) if reply.more]
     return entries
 
 
@@ -463,8 +477,14 @@ class LimitStore:
 
     async def list(self) -> Sequence[LimitView]:
         """Return all limits that have a rule or jobs, by name."""
-        names = await limit_names(self._client, self._places)
-        return tuple((await self._read_views(names)).values())
+        return await self._list_page(search="", after="", size=None)
+
+    async def _list_page(self, search: str, after: str, size: int | None) -> Sequence[LimitView]:
+        """Do `list` for at most `size` limits that follow `after`, and contain `search`."""
+        text = search.strip().casefold()
+        names = await limit_names(self._client, self._places, after, None if text else size)
+        names = [name for name in names if text in name.casefold()]
+        return tuple((await self._read_views(names[:size])).values())
 
     async def show(self, name: str) -> LimitView:
         """Return one limit, which may have no rule."""

@@ -315,6 +315,20 @@ def test_limits_workers_and_members_are_listed(browser: Browser) -> None:
     assert "no live worker" in browser.post("/api/v1/workers/bob/drain", 409)["error"]
 
 
+def test_limits_are_read_in_pages_or_by_name(browser: Browser) -> None:
+    for name in ("a", "a.b", "queue.mail"):
+        browser.post(f"/api/v1/limits/{name}/set", concurrency=3)
+
+    def list_names(query: str) -> list[str]:
+        return [limit["name"] for limit in browser.get(f"/api/v1/limits?{query}")]
+
+    first_page = list_names("limit=2")
+    assert len(first_page) == 2
+    assert first_page + list_names(f"limit=2&after={first_page[-1]}") == list_names("")
+    assert list_names("search=MAIL") == list_names("name=queue.mail") == ["queue.mail"]
+    assert list_names("name=queue.other") == []
+
+
 def test_a_gate_is_checked_before_it_is_set(browser: Browser) -> None:
     condition = {"type": "queue", "queue": "mail", "at_least": 100}
     made = browser.post("/api/v1/gates/batch/set", condition=condition, queue="mail")

@@ -4,7 +4,9 @@ import pytest
 
 from coord.errors import Misuse, Unavailable
 from coord.testing.local import in_loop, settle
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
@@ -133,3 +135,30 @@ async def test_an_outage_after_a_limit_is_set_is_no_failure(monkeypatch, caplog)
         await _store(world).set("queue.q", Rule(concurrency=1))
     assert "limit queue.q is set, but" in caplog.text
     assert (await _store(world).show("queue.q")).rule == Rule(concurrency=1)
+
+
+@in_loop
+async def test_customers_with_backlogs_are_listed_in_few_round_trips(cluster, monkeypatch):
+    client = cluster.client()
+    names = [f"customer.{number:03}" for number in range(300)]
+    await JobStore(client).enqueue_many(
+        NewJob(queue, Job("f", limits=(name, "closed"))) for name in names for queue in "aabb"
+    )
+    requests = []
+    for method in ("get", "txn"):
+        send = getattr(client, method)
+
+        def counted(*args, send=send, **kwargs):
+            requests.append(send)
+            return send(*args, **kwargs)
+
+        monkeypatch.setattr(client, method, counted)
+    limits = LimitStore(client)
+    views = [view for view in await limits.list() if view.name != "closed"]
+    assert 0 < len(requests) < 20
+    assert [view.name for view in views] == names
+    assert {(view.waiting_count, *(job.queue for job, _ in view.waiting)) for view in views} == {
+        (4, "a", "b")
+    }
+    page = await limits._list_page(search="Customer.1", after="customer.149", size=3)
+    assert [view.name for view in page] == names[150:153]

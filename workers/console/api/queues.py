@@ -1,5 +1,7 @@
 """List, pause and resume queues; list, set and remove limits."""
 
+from typing import Annotated
+
 import msgspec
 from starlette.requests import Request
 
@@ -138,9 +140,23 @@ async def resume(request: Request, name: str, body: ReasonBody) -> ChangedQueue:
 
 
 @operation("GET /limits")
-async def list_limits(request: Request) -> list[LimitRow]:
-    """Return all limits that have a rule or jobs."""
-    return [_describe_limit(view) for view in await console_of(request).limits.list()]
+async def list_limits(
+    request: Request,
+    name: str = "",
+    search: str = "",
+    after: str = "",
+    limit: Annotated[int, msgspec.Meta(ge=0)] = 0,
+) -> list[LimitRow]:
+    """Return the limits that have a rule or jobs; by default, all of them.
+
+    `name` selects one limit, and `search` those whose names contain that text. To read pages, pass
+    their size as `limit`, and the last name of the previous page as `after`.
+    """
+    limits = console_of(request).limits
+    if name:
+        view = await limits.show(name)
+        return [_describe_limit(view)] if view.rule or view.admitted or view.waiting_count else []
+    return list(map(_describe_limit, await limits._list_page(search, after, limit or None)))
 
 
 async def _plan_set_limit(request: Request, name: str, body: LimitBody) -> Plan:

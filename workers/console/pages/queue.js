@@ -20,9 +20,9 @@ export async function load({ name }) {
     getIfAllowed(`/api/v1/functions?queue=${own}`, []),
     get(`/api/v1/errors?queue=${own}`),
     getIfAllowed(`/api/v1/activity?kind=queue&name=${own}&limit=10`, { records: [] }),
-    getIfAllowed("/api/v1/limits", []),
+    getIfAllowed(`/api/v1/limits?name=queue.${own}`, []),
   ]);
-  return { queue, statistics, functions, groups, records, limit: limits.find((each) => each.name === `queue.${name}`) };
+  return { queue, statistics, functions, groups, records, limit: limits.at(0) };
 }
 
 /** @param {Loaded<typeof load>} data */

@@ -15,13 +15,18 @@ export const STATES = [
   ["done", "ended"],
 ];
 
+const PAGE_LIMITS = 100;
+
 export const topic = "all";
 export const title = () => "Queues and limits";
 
 export async function load({ query }) {
-  const paths = [`/api/v1/queues?${query}`, "/api/v1/limits", "/api/v1/celery"];
+  const search = query.get("search") ?? "";
+  // The additional limit shows whether there is a next page.
+  const page = new URLSearchParams({ search, after: query.get("after") ?? "", limit: `${PAGE_LIMITS + 1}` });
+  const paths = [`/api/v1/queues?${new URLSearchParams({ search })}`, `/api/v1/limits?${page}`, "/api/v1/celery"];
   const [queues, limits, celery] = await Promise.all(paths.map((path) => get(path)));
-  return { ...queues, limits, celery };
+  return { ...queues, limits: limits.slice(0, PAGE_LIMITS), hasMoreLimits: limits.length > PAGE_LIMITS, celery };
 }
 
 function searchForm(search, go) {
@@ -38,11 +43,12 @@ function searchForm(search, go) {
 }
 
 /** @param {Loaded<typeof load>} data */
-export function view({ queues, count, limits, celery }, { query }, { go, refresh }) {
+export function view({ queues, count, limits, hasMoreLimits, celery }, { query }, { go, refresh }) {
   const search = query.get("search") ?? "";
+  const after = query.get("after");
   return [
     pageHeader("Queues and limits"),
-    search || count > queues.length ? searchForm(search, go) : null,
+    search || count > queues.length || hasMoreLimits || after ? searchForm(search, go) : null,
     queues.length
       ? table(
           count > queues.length
@@ -132,7 +138,12 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
             ],
             limits,
           )
-        : emptyText("There are no limits. To restrict how many jobs run at once or per second, set a limit."),
+        : search || after
+          ? emptyText("No limit matches. ", link("/queues", "Show all limits"), ".")
+          : emptyText("There are no limits. To restrict how many jobs run at once or per second, set a limit."),
+      hasMoreLimits
+        ? h("p", null, link(`/queues?${new URLSearchParams({ search, after: limits.at(-1).name })}`, "Next limits"))
+        : null,
       isAllowed("/api/v1/limits/set") ? form(queues, refresh) : null,
     ),
   ];

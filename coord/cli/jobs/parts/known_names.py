@@ -23,7 +23,7 @@ from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import queue_of
-from coord.workers.limits.store import LimitStore
+from coord.workers.limits.store import limit_names
 from coord.workers.worker_registry import read_live_workers, read_worker_functions
 lazy from coord.workers.flows.foreseen_waits import signal_names
 
@@ -101,8 +101,7 @@ async def known_limits(store: JobStore, name: str) -> set[str]:
     Templates are returned as patterns. `name` is included if it matches a known pattern, or if it
     is itself a pattern that matches a known limit.
     """
-    limits = LimitStore(store.job_space)
-    known = {view.name for view in await limits.list()}
+    known = set(await limit_names(store.client, store.places))
     if limited_queue := queue_of(name):
         known |= {f"queue.{queue}" for queue in await known_queues(store, limited_queue)}
     for live in await read_worker_functions(store.client, store.places):
