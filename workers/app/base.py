@@ -70,6 +70,7 @@ lazy from coord.testing.local import LocalCluster
 lazy from coord.workers.app.body_guard import GuardedStore
 lazy from coord.workers.codecs.codec import Codec
 lazy from coord.workers.events.subscription import Subscription
+lazy from coord.workers.functions.call import Call
 lazy from coord.workers.jobs.queries.queue_patterns import check_queue_or_pattern
 lazy from coord.workers.jobs.store import JobStore
 lazy from coord.workers.jobs.waiting_rows import OutboxRead, RowFilter
@@ -91,6 +92,7 @@ class AppBase:
         endpoints: str | Iterable[str] | None = None,
         *,
         name: str | None = None,
+        former_names: Iterable[str] = (),
         space: Text = SPACE_DEFAULT,
         hooks: Iterable[Hooks] = (),
         timer: Timer | None = None,
@@ -110,6 +112,9 @@ class AppBase:
                 this machine.
             name: distinguishes this application's declarations from those of other applications in
                 the same space. The default is the name of the module that creates the App.
+                Applications with explicit names also leave each other's jobs alone, even if their
+                functions have the same names.
+            former_names: earlier values of `name`, whose jobs this application still runs.
             space: the prefix of all its keys; applications and workers with the same space share
                 queues.
             hooks: code to run around every job; the first hook is the outermost.
@@ -144,6 +149,8 @@ class AppBase:
         _check_connection(endpoints, access)
         self._module = find_calling_modules()[0]
         self._name = self._module if name is None else check_name("application", name)
+        self._explicit_name = name or ""
+        self._former_names = _parse_former_names(former_names, name)
         self.places = Places(key_bytes(space))
         self.timer = timer or WallTimer()
         self._hooks = checked_hooks(hooks)
@@ -374,6 +381,10 @@ class AppBase:
         """Find the selected jobs in the application's outboxes."""
         return []
 
+    def _find_misspelt_limits(self, calls: Iterable[Call[Any]]) -> dict[str, str]:
+        """Return an error for each limit that resembles a declared one, by the name of its rule."""
+        return {}
+
     def _prepare_for_worker(self) -> None:
         """Prepare a framework in a worker's process; raise AppNotFound if its checks fail."""
 
@@ -439,6 +450,13 @@ def _check_connection(endpoints: object, access: Iterable[str]) -> None:
                 " tcp://host:7412"
             )
             raise Misuse(detail)
+
+
+def _parse_former_names(former_names: Iterable[str], name: str | None) -> tuple[str, ...]:
+    names = (former_names,) if isinstance(former_names, str) else tuple(former_names)
+    if names and name is None:
+        raise Misuse(f"former_names {former_names!r:.100}: also pass the current name as name=")
+    return tuple(check_name("application", former_name) for former_name in names)
 
 
 def _parse_module_names(include: Iterable[str]) -> tuple[str, ...]:

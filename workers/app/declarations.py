@@ -30,6 +30,8 @@ lazy from coord.workers.functions.call import Call
 lazy from coord.workers.functions.catalog import Catalog
 lazy from coord.workers.functions.foreign_tasks import is_job_function
 lazy from coord.workers.gates.gate import Gate, check_gate
+lazy from coord.workers.jobs.admission.limit_units import find_units
+lazy from coord.workers.jobs.fields.limit_names import QUEUE, rule_names
 lazy from coord.workers.jobs.interfaces import JobClient
 lazy from coord.workers.jobs.keys import Places
 lazy from coord.workers.limits.rule import Limit, check_rule_for, check_rule_name, name_warnings
@@ -150,10 +152,14 @@ class Declarations(Schedules):
         To limit each customer separately, give the jobs `limits=["customer.{customer}"]`, and
         declare the pattern "customer.*". A template in `name` is plain text, and causes a warning.
 
+        With `Encryption`, a job under a limit with a `cost` stores that number unencrypted.
+
         Raises:
             Misuse: the name or the rule is invalid, or the name is declared already.
         """
         self._declare("limit", check_rule_name(name), check_rule_for(name, rule))
+        if rule.cost and self.codecs and self.codecs.encrypts:
+            self.codecs.reveal_costs = self._reveal_costs
         for warning in name_warnings(name):
             message = f"limit {name!r:.200}: {warning}"
             if any(name in job.default_options.limits for job in self._jobs.values()):
@@ -177,6 +183,23 @@ class Declarations(Schedules):
     def _scheduled_queues(self) -> frozenset[str]:
         """The queues in which declared schedules and their stages run this application's jobs."""
         return frozenset(queue for queue, name in self._scheduled_jobs if name in self._jobs)
+
+    def _reveal_costs(
+        self, job: str, queue: str, limits: Iterable[str], args: Mapping[str, object]
+    ) -> dict[str, int]:
+        """Return the costs of a job under its declared limits, which the steward must read."""
+        names = [*rule_names(limit) for limit in (QUEUE + queue, *limits)]
+        rules = filter(None, (self._declared.get(("limit", name)) for name in names))
+        defaults = self._jobs[job].signature.defaults if job in self._jobs else {}
+        return find_units((rule.cost for rule in rules if rule.cost), {**defaults, **args})
+
+    def _find_misspelt_limits(self, calls: Iterable[Call[Any]]) -> dict[str, str]:
+        jobs_by_limit = {limit: call.name for call in calls for limit in call.options.limits}
+        return {
+            limit_names.rule_name(limit): limit_names.format_refusal(job, limit, suggestion)
+            for limit, job in jobs_by_limit.items()
+            if (suggestion := self._suggest_limit(limit))
+        }
 
     def _suggest_limit(self, limit: str) -> str:
         """Return the declared rule that a name or template seems to misspell."""

@@ -1,13 +1,14 @@
 """Finds misspelt names of limits, which would admit every job.
 
-They are reported and not refused, because a rule can also be set outside the code.
+By default, they are reported and not refused, because a rule can also be set outside the code.
 
 A worker checks limit names at startup. It warns if a function uses a limit
 that has no declared or stored rule. A template does not need a rule, so the worker warns about a
 template only if it is similar to a declared pattern.
 
 The test kit and `options(limits=...)` issue a Python warning for a name that is similar to a
-declared name.
+declared name. The kit and strict applications also refuse to enqueue such a job, unless the store
+has a rule for that name.
 """
 
 from collections.abc import Collection
@@ -54,6 +55,12 @@ def _is_typo(name: str, other: str) -> bool:
     is_swap = len(differences) == 2 and differences[0] == differences[1][::-1]
     is_one_wrong_letter = len(differences) == 1 and len(name) > 3
     return is_swap or is_one_wrong_letter
+
+
+def format_refusal(job: str, name: str, similar: str) -> str:
+    """Return the error for a job whose limit has no rule, and resembles a declared one."""
+    problem = format_missing_rule(f"job {job}", name, similar)
+    return f"{problem} If not, declare it with app.declare_limit. Nothing was enqueued"
 
 
 def format_missing_rule(about: str, name: str, similar: str) -> str:

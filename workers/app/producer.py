@@ -33,7 +33,7 @@ from coord.workers.functions.context import DurableContext, body_here, job_here,
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import NotRelayed, UnknownJob
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE, SCHEDULED_CALLER, STAGE_KEY
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import JobId, is_marked_duplicate
 lazy from coord.client.concurrency.event_loop import refuse_to_stop_loop
 lazy from coord.workers.app import operations
 lazy from coord.workers.app.django_setup import find_transaction_support
@@ -60,8 +60,10 @@ lazy from coord.workers.functions.job_progress import JobProgress, read_progress
 lazy from coord.workers.jobs.calls.spool import PAGE_ITEMS, make_job_spool
 lazy from coord.workers.jobs.operations.ids import resolved
 lazy from coord.workers.jobs.operations.older_keys import with_held_legacy_keys
+lazy from coord.workers.jobs.role_fallback import if_permitted
 lazy from coord.workers.jobs.store import JobStore
 lazy from coord.workers.jobs.waiting_rows import OutboxRead, RowFilter
+lazy from coord.workers.limits.store import read_rules
 lazy from coord.workers.worker_registry import WorkerEntry, read_live_workers
 
 
@@ -104,6 +106,12 @@ def _may_keep_outcome(call: Call[Any]) -> bool:
     return call.options.result_ttl_ms != 0 or (
         unique is not None and unique.policy is WhenTaken.KEEP
     )
+
+
+def _note_duplicate[R](handle: AsyncJobHandle[R]) -> AsyncJobHandle[R]:
+    """Set `is_duplicate` of a handle whose ID the store has just returned."""
+    handle.is_duplicate = is_marked_duplicate(handle.id)
+    return handle
 
 
 async def _with_held_legacy_key(store: JobStore, new_job: NewJob) -> NewJob:
@@ -208,7 +216,9 @@ class Producer(Stores):
         codecs = self.codecs
         return [
             self._add_signal_check(
-                AsyncJobHandle(store, job_id, returns, is_kept=is_kept, codecs=codecs)
+                _note_duplicate(
+                    AsyncJobHandle(store, job_id, returns, is_kept=is_kept, codecs=codecs)
+                )
             )
             for job_id, returns, is_kept in zip(sending.ids, return_types, are_kept, strict=True)
         ]
@@ -540,6 +550,13 @@ class Producer(Stores):
 
     def _new_jobs(self, calls: Iterable[Call[Any]], now_unix_ms: int = 0) -> list[NewJob]:
         """Convert calls to jobs with encoded arguments; the time 0 means now. No hooks run."""
+        if self._is_strict_here:  # it must not wait for the cluster, so only declared rules count
+            calls = list(calls)
+            if errors := self._find_misspelt_limits(calls):
+                raise Misuse(min(errors.values()))
+        return self._convert_calls(calls, now_unix_ms)
+
+    def _convert_calls(self, calls: Iterable[Call[Any]], now_unix_ms: int) -> list[NewJob]:
         now_unix_ms = now_unix_ms or self.timer.now_unix_ms()
         codecs = self.codecs
         if codecs is not None:  # also for calls that were built by hand
@@ -550,14 +567,33 @@ class Producer(Stores):
         self, calls: Sequence[Call[Any]], now_unix_ms: int = 0
     ) -> list[NewJob]:
         """Like `new_jobs`, without letting codecs block the event loop."""
-        convert = functools.partial(self._new_jobs, calls, now_unix_ms)
+        await self._refuse_misspelt_limits(calls)
+        convert = functools.partial(self._convert_calls, calls, now_unix_ms)
         if self._is_borrowed:
             return convert()  # the test kit waits for no thread
         return await run_without_blocking(self.codecs, convert)
 
+    @property
+    def _is_strict_here(self) -> bool:
+        """Whether to refuse misspelt limits. A stored job must not fail because of its calls."""
+        return self.strict and job_here.get() is None and body_here.get() is None
+
+    async def _refuse_misspelt_limits(self, calls: Iterable[Call[Any]]) -> None:
+        """In a kit or if strict, refuse a near miss of a declared limit that has no stored rule."""
+        if (self._is_borrowed or self._is_strict_here) and (
+            errors := self._find_misspelt_limits(calls)
+        ):
+            with if_permitted():  # otherwise only declared rules count
+                rules = await read_rules((await self.store()).client, self.places, list(errors))
+                errors = {name: error for name, error in errors.items() if rules[name] is None}
+            if errors:
+                raise Misuse(min(errors.values()))
+
     async def _enqueue[R](self, call: Call[R]) -> AsyncJobHandle[R]:
         """Encode and enqueue one call, without running hooks."""
         if call.codecs is None and self.codecs is None:
+            if call.options.limits:
+                await self._refuse_misspelt_limits([call])
             (new_job,) = _with_scheduled_caller([call.new_job(self.timer.now_unix_ms())])
         else:
             (new_job,) = await self._new_jobs_async([call])
@@ -565,7 +601,7 @@ class Producer(Stores):
         if new_job.legacy_unique:
             new_job = await _with_held_legacy_key(store, new_job)
         job_id = await store._enqueue(new_job)
-        return self._make_handle(store, job_id, call)
+        return _note_duplicate(self._make_handle(store, job_id, call))
 
     def _warn_in_a_loop(self, method: str) -> None:
         """Log a warning, once, if a blocking method is called on a running event loop."""

@@ -442,6 +442,7 @@ class Registry(Producer):
             queues=queues,
             own_queue=options.queue if self._binds_restricted_queues else "",
             unprotected=self._unprotected,
+            applications=(self._explicit_name, *self._former_names) if self._explicit_name else (),
             module=module,
         )
         self._origins[name] = Origin.of(function)

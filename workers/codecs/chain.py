@@ -44,6 +44,9 @@ _NAME = re.compile(r"[A-Za-z0-9_.-]{1,100}")
 _JSON = b"j"
 _MSGPACK = b"m"
 
+type RevealCosts = Callable[[str, str, Iterable[str], Mapping[str, object]], dict[str, int]]
+"""Returns a job's units by cost, given its function, queue, limits and plain arguments."""
+
 
 class Codecs:
     """A chain of codecs.
@@ -94,6 +97,8 @@ class Codecs:
         """Whether new calls must be sealed, even if workers still run older ones without a seal."""
         self.space_rules = SpaceRules()
         """The rules of the space whose jobs this process runs."""
+        self.reveal_costs: RevealCosts | None = None
+        """Set if the application declares a limit that must read an encrypted argument."""
 
     @property
     def requires_seal(self) -> bool:

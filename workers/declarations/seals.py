@@ -103,7 +103,8 @@ async def _find_refusal(store: JobStore, status: JobStatus, job: Job) -> bytes |
         return None
     queue_keys = store.places.queue(status.id.queue)
     for kv in (await store.client.get(queue_keys.wanted, prefix=True)).kvs:
-        if (wanted := decode_wanted(kv.value)) and wanted.name == job.name and wanted.refused:
+        wanted = decode_wanted(kv.value)
+        if wanted and wanted.name == job.name and wanted.has_bad_arguments:
             entry = queue_keys.left(wanted.kind) + status.id.item.encode()
             if (await store.client.get(entry)).kvs:
                 return entry

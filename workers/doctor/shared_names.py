@@ -1,7 +1,7 @@
 """Finds job functions that two applications in one job space declare under the same name.
 
-A job names only its function, so any worker of its queue that has this name runs it. Workers cannot
-refuse such a job: it may come from a release in which the application had another name.
+Unless both applications have explicit names, any worker of a job's queue that has its function runs
+it. A default name proves nothing, because it changes when a module is renamed.
 """
 
 from collections import defaultdict
@@ -46,6 +46,7 @@ def _find_taken_names(owner: WorkerFunctions, taker: WorkerFunctions) -> set[str
         name
         for name, function in owner.known.functions.items()
         if (other := taker.known.functions.get(name))
+        and not other.is_foreign_to(owner.known.application)
         # The backends of one Django project can have the same tasks.
         and None in (function.positional, other.positional)
         and taker.worker.runs(_get_queue(function))
@@ -60,7 +61,7 @@ def _build_finding(applications: tuple[str, ...], names: list[str]) -> Finding:
     listed = ", ".join(names[:NAMES_LISTED]) + (", ..." if names[NAMES_LISTED:] else "")
     text = (
         f"the applications {' and '.join(applications)} both declare {listed}, so a job can run the"
-        " other application's function. Rename one of the functions, or give each application its"
-        " own queues or job space"
+        " other application's function. Give each application its own App(name=...), queues or job"
+        " space"
     )
     return warning(Subject("workers"), text, scope="/".join(applications)).named("shared_names")

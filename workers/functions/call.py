@@ -21,7 +21,7 @@ from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.options import ARGS, JobOptions, Unique
 from coord.workers.jobs.calls.order import skips_dead, with_order, with_partition_order
 from coord.workers.jobs.fields.fillings import filling_of
-from coord.workers.jobs.fields.headers import MODULE
+from coord.workers.jobs.fields.headers import APPLICATION, MODULE
 from coord.workers.jobs.fields.partition_names import partition_name
 from coord.workers.jobs.fields.tag_templates import fill_tags
 from coord.workers.jobs.fields.templates import filled, limit_names
@@ -33,6 +33,7 @@ from coord.workers.jobs.fields.type_notes import (
 )
 from coord.workers.jobs.job import Job, JobId, encode_job
 from coord.workers.jobs.run_info import PER_RUN
+lazy from coord.workers.jobs.admission.limit_units import with_cost_headers
 lazy from coord.workers.jobs.calls.spool import Spool
 
 HASH_CHARS = 32
@@ -121,13 +122,15 @@ def _make_job_builder(
     tag_templates: tuple[str, ...],
     module: str = "",
     defaults: Defaults = NO_DEFAULTS,
+    application: str = "",
 ) -> Callable[[dict[str, object]], NewJob]:
     """Do the part of `new_job` that needs no arguments; return the function that does the rest."""
     unique = options.unique
     limits = with_order(options.limits, options.order)
     has_templates = "{" in "".join(limits)
     has_tag_templates = "{" in "".join(tag_templates)
-    has_keys = has_templates or has_tag_templates or unique or options.partition
+    reveal_costs = codecs.reveal_costs if codecs else None
+    has_keys = has_templates or has_tag_templates or unique or options.partition or reveal_costs
     job = replace(
         options.job_template,
         name=name,
@@ -141,8 +144,10 @@ def _make_job_builder(
         checked=checked,
         latest_wins=options.latest_wins,
     )
-    if module:
-        job = replace(job, headers={**job.headers, MODULE: module})
+    if module or application:
+        origin = {MODULE: module, APPLICATION: application}
+        stated = {header: value for header, value in origin.items() if value}
+        job = replace(job, headers={**job.headers, **stated})
     if 0 < job.expires_unix_ms <= job.due_unix_ms:
         early_ms = job.due_unix_ms - job.expires_unix_ms
         detail = (
@@ -173,6 +178,8 @@ def _make_job_builder(
             call_job = replace(call_job, unique=key, key_filling=key_filling(unique, args, codecs))
         if has_templates:
             call_job = replace(call_job, limits=limit_names(name, limits, args))
+        if reveal_costs and (costs := reveal_costs(name, options.queue, call_job.limits, args)):
+            call_job = replace(call_job, headers=with_cost_headers(call_job.headers, costs))
         if has_tag_templates:
             call_job = replace(call_job, tags=fill_tags(name, job.tags, tag_templates, args))
         if options.partition:
@@ -299,6 +306,7 @@ class Call(Generic[R_co]):  # noqa: UP046  # checkers would not infer its varian
         default=None, eq=False, repr=False
     )
     _tag_templates: tuple[str, ...] = attrs.field(default=(), eq=False, repr=False)
+    _application: str = attrs.field(default="", eq=False, repr=False)  # if explicitly named
 
     def with_headers(self, headers: Mapping[str, str]) -> Call[R_co]:
         """Return a copy with additional headers, replacing headers that have the same names."""
@@ -318,7 +326,7 @@ class Call(Generic[R_co]):  # noqa: UP046  # checkers would not infer its varian
         since_unix_ms = self.created_unix_ms or now_unix_ms
         return _make_job_builder(
             self.name, self.options, since_unix_ms, self.checked, self.codecs, self._tag_templates,
-            self.module, self.defaults,
+            self.module, self.defaults, self._application,
         )  # fmt: skip
 
 
@@ -437,6 +445,8 @@ def apply_enqueue_hooks[R](call: Call[R], hooks: Iterable[EnqueueHook]) -> Call[
         hooked_call = hook.before_enqueue(hooked_call)
     if hooked_call.args is not call.args and not notes_of(hooked_call.args):
         hooked_call = attrs.evolve(hooked_call, args=keep_notes(call.args, hooked_call.args))
+    if hooked_call.name == call.name and call._application and not hooked_call._application:
+        hooked_call = attrs.evolve(hooked_call, application=call._application)
     # A hook that builds a call of its own must not switch off the encryption, or the templates.
     if hooked_call.codecs is call.codecs and hooked_call._tag_templates == call._tag_templates:
         return hooked_call

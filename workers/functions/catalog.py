@@ -65,6 +65,7 @@ class Application(Protocol):
     """The parts of an `App` that a catalog uses."""
 
     codecs: Codecs | None
+    _explicit_name: str
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -283,6 +284,7 @@ class Catalog:
             declared=declared,
             defaults=declaration.defaults if declaration else NO_DEFAULTS,
             tag_templates=declared.tags,
+            application=self.app._explicit_name if self.app and self.app._find(name) else "",
         )
 
     def check_params(self, params: Mapping[str, object]) -> None:

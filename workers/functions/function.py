@@ -52,6 +52,7 @@ class Enqueuer(Protocol):
     """The parts of an application that a job function uses."""
 
     codecs: Codecs | None
+    _explicit_name: str
 
     def enqueue[R](self, call: Call[R]) -> JobHandle[R]:
         """Enqueue a call, blocking."""
@@ -215,7 +216,7 @@ class JobType[**P, R]:
         return Call(
             self.name, plain, self.default_options, returns, True, codecs, 0, self._module,
             self._declared, self.signature.defaults if self.default_options.unique else NO_DEFAULTS,
-            self.signature.restore_some, self._declared.tags,
+            self.signature.restore_some, self._declared.tags, self._app._explicit_name,
         )  # fmt: skip
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:

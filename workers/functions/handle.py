@@ -104,6 +104,11 @@ class AsyncJobHandle[R]:
     _find_signal_warning: Callable[[JobId, str], Coroutine[Any, Any, str]] | None = None
     """Set by the application; returns why the name of a signal looks wrong, or ""."""
     _deferral: SignalDeferral | None = None
+    is_duplicate: bool | None = None
+    """Whether the policy "keep" dropped the call, so that this handle refers to an earlier job.
+
+    None unless the call has just enqueued the job directly, without an outbox or durable function.
+    """
 
     def __init__(
         self,
@@ -475,6 +480,7 @@ class JobHandle[R]:
         self.returns = handle.returns
         self.id = handle.id
         self.is_kept = handle.is_kept
+        self.is_duplicate = handle.is_duplicate  #: see `AsyncJobHandle.is_duplicate`
         self.codecs = handle.codecs
 
     if not TYPE_CHECKING:

@@ -110,6 +110,7 @@ class Runnable:
         handles_events: whether its jobs come from the steward, which cannot encrypt them.
         restartable, exclusive, progress_timeout_ms: see `App.job`.
         unprotected: the protections that are off in its application.
+        applications: see `Parameters`.
         module: the module of the function; "" if it was given its name.
     """
 
@@ -132,6 +133,7 @@ class Runnable:
     handles_events: bool = False
     restartable: bool = False
     unprotected: tuple[str, ...] = ()
+    applications: tuple[str, ...] = ()
     exclusive: bool = False
     module: str = ""
     _read_stage_results: Callable[[Job], Awaitable[dict[str, object]]] | None = None
@@ -151,6 +153,7 @@ class Runnable:
             codecs=codecs,
             requires_seal=self.expects_seal,
             unprotected=self.unprotected,
+            applications=self.applications,
             queues=self.queues,
         )
         return (

@@ -99,7 +99,7 @@ async def _read_unrunnable_parked(
     counts = await read_each(store.client, count_reads)
     return [
         UnrunnableGroup(
-            Subject("queue", queue), wanted.name, wanted.why, answer.count, bool(wanted.refused)
+            Subject("queue", queue), wanted.name, wanted.why, answer.count, wanted.has_bad_arguments
         )
         for wanted, answer in zip(kinds, counts, strict=True)
         if answer.count

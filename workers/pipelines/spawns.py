@@ -14,7 +14,7 @@ from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import TxnOp
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.fields.fillings import digest_in, template_hash
-from coord.workers.jobs.fields.headers import LENT_KEY, SCHEDULE_RULE, STAGE_KEY
+from coord.workers.jobs.fields.headers import APPLICATION, LENT_KEY, SCHEDULE_RULE, STAGE_KEY
 from coord.workers.jobs.fields.type_notes import without_notes
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
@@ -42,6 +42,7 @@ def joined(own: Job, job: Job, stage: str = "", when_taken: WhenTaken = WhenTake
         inherited_headers.pop(SCHEDULE_RULE, None)
         inherited_headers.pop(STAGE_KEY, None)
         inherited_headers.pop(LENT_KEY, None)
+        inherited_headers.pop(APPLICATION, None)
         job = inherit_run(
             own, msgspec.structs.replace(job, headers=inherited_headers | job.headers)
         )

@@ -181,6 +181,10 @@ def _check_unique_keys(record: Record) -> None:
                 and stay.state is not State.LATER
             ):
                 continue  # once it is due, it may pass its key on
+            if stay.state in (State.CANCELLED, State.EXPIRED) and not any(
+                start.job == old.id and start.revision < stay.revision for start in record.starts
+            ):
+                continue  # a job that never started frees its window
             is_taken = stay.is_open and not old.replayed(stay.revision)
             if new.accepted.at_ms < run_ms(until_unix_ms) if until_unix_ms else is_taken:
                 raise Violation(f"{new.id} was made while {old.id} had the unique key {key}")

@@ -1,12 +1,16 @@
 """A strict application reports a misspelt limit, with the line that names it."""
 
+from contextlib import nullcontext
+
 import pytest
 
-from coord.workers import App, Kit, Limit
+from coord import Misuse
+from coord.testing.local import in_loop
+from coord.workers import App, Context, Kit, Limit
 
 
-def shop(limit: str) -> App:
-    app = App()
+def shop(limit: str, **settings) -> App:
+    app = App(**settings)
 
     @app.job(limits=[limit])
     def send(tenant: str = "") -> None: ...
@@ -38,3 +42,41 @@ def test_a_declared_rule_or_a_template_of_its_own_is_no_mistake(limit: str) -> N
 def test_a_rule_that_may_be_set_elsewhere_is_left_to_the_worker() -> None:
     with Kit(app := shop("gpu")):  # a warning would be an error
         assert [name for name, _ in app._undeclared_limits()] == ["gpu"]
+
+
+@pytest.mark.filterwarnings("ignore:job send")
+@pytest.mark.parametrize(("limit", "rule"), [("provder", "provder"), ("tenat.{tenant}", "tenat.*")])
+def test_the_kit_refuses_a_near_miss_until_it_has_a_rule(limit: str, rule: str) -> None:
+    with Kit(app := shop(limit)):
+        send = app.job_type("send")
+        for enqueue in (app.enqueue, lambda call: app.enqueue_many([call])):
+            with pytest.raises(Misuse, match="did you mean"):
+                enqueue(send.call("ann"))
+        assert not app.jobs.queues()
+        app.limits.set(rule, Limit(concurrency=1))
+        assert send.enqueue("ann").result() is None
+
+
+@pytest.mark.parametrize("strict", [True, False])
+@in_loop
+async def test_outside_the_kit_only_a_strict_application_refuses(cluster, strict: bool) -> None:
+    async with shop("provder", strict=strict, connect=lambda: nullcontext(cluster.client())) as app:
+        call = app.job_type("send").call()
+        with pytest.raises(Misuse, match="did you mean") if strict else nullcontext():
+            await app.enqueue_async(call)
+        with pytest.raises(Misuse, match="did you mean") if strict else nullcontext():
+            app._new_jobs([call])  # as for an outbox
+
+
+@pytest.mark.filterwarnings("ignore:job .* names the limit")
+def test_a_stored_job_with_a_near_miss_runs_and_spawns() -> None:
+    app = shop("provder", strict=True)
+
+    @app.job(limits="provder")
+    def announce(ctx: Context) -> None:
+        ctx.spawn(app.job_type("send").call())
+
+    with Kit(app) as kit:
+        job_id = app.jobs.enqueue("default", announce.call().new_job(0).job)
+        kit.run()
+        assert app.progress(job_id)["done"] == 1

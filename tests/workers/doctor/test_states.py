@@ -424,9 +424,10 @@ async def a_dead_job_blocks_its_order_key(shop):
 
 @state
 async def two_applications_declare_the_same_name(shop):
-    async def start_other_worker(name, queue, application="app.service"):
+    async def start_other_worker(name, queue, application="app.service", names=()):
         client, places = shop.store.client, shop.store.places
-        known = KnownFunctions(functions={name: Parameters(options=f'{{"queue":"{queue}"}}')})
+        parameters = Parameters(options=f'{{"queue":"{queue}"}}', applications=names)
+        known = KnownFunctions(functions={name: parameters})
         entry = WorkerEntry(
             "other", "box", 2, VERSION, (queue,), 1, functions=known.hash, _application=application
         )
@@ -448,6 +449,10 @@ async def two_applications_declare_the_same_name(shop):
     shop.queues = ("*",)
     yield ("workers shared_names",)
     shop.queues = ("mail",)
+    yield ()
+    await start_other_worker("send", "mail", names=("service",))
+    yield ("workers shared_names",)
+    shop.parameters["send"] = Parameters(options='{"queue":"mail"}', applications=("shop",))
     yield ()
 
 

@@ -1,11 +1,25 @@
 """Limits that count a cost of each job, such as tokens or memory."""
 
 import json
+from typing import Any
 
 import pytest
 
 from coord.testing.local import in_loop, settle
-from coord.workers import App, Encryption, Job, JobId, JobStore, Kit, Limit, LimitStore, WhenTaken
+from coord.workers import (
+    App,
+    Encryption,
+    Job,
+    JobId,
+    JobStore,
+    Kit,
+    Limit,
+    LimitStore,
+    Pipeline,
+    Stage,
+    WhenTaken,
+    listed,
+)
 from coord.workers.jobs.fleet.functions import (
     KnownFunctions,
     Parameters,
@@ -93,6 +107,56 @@ def test_a_header_gives_the_cost_of_an_encrypted_argument() -> None:
             ask.options(headers={"tokens": "50"}).enqueue(number, tokens=50)
         kit.advance(seconds=10)
         assert len(started) == 2
+
+
+def _encrypted_app(limit: str = "llm") -> tuple[App, Any, list[int]]:
+    app = App(codecs=[Encryption({1: bytes(32)})])
+    started: list[int] = []
+
+    @app.job(limits=["llm", "user.{user}"])
+    def ask(user: int, tokens: int = 50) -> None:
+        started.append(user)
+
+    app.declare_limit(limit, Limit(rate=100, period=600, burst=100, cost="tokens"))
+    return app, ask, started
+
+
+@pytest.mark.parametrize("limit", ["llm", "user.*", "queue.default"])
+@pytest.mark.parametrize("args", [{"tokens": 50}, {}])
+def test_a_declared_limit_counts_an_encrypted_argument_or_its_default(limit, args) -> None:
+    app, ask, started = _encrypted_app(limit)
+    with Kit(app) as kit:
+        app.enqueue_many(ask.call(7, **args) for _ in range(8))
+        kit.advance(seconds=10)
+        assert len(started) == 2
+
+
+def test_a_stage_counts_an_encrypted_argument() -> None:
+    app, ask, started = _encrypted_app()
+    with Kit(app) as kit:
+        app.pipelines.start(
+            Pipeline("asks", (Stage("ask", listed(*(ask.call(user, 50) for user in range(8)))),))
+        )
+        kit.advance(seconds=10)
+        assert len(started) == 2
+
+
+def test_only_the_cost_of_a_job_under_that_limit_is_readable() -> None:
+    _, ask, _ = _encrypted_app()
+    job = ask.call(7, 1234).new_job(0).job
+    assert job.headers == {"coord-cost-tokens": "1234"}
+    assert job.args["tokens"] != 1234
+    rounded = ask.options(headers={"tokens": "1000"})
+    assert rounded.call(7, 1234).new_job(0).job.headers == {"tokens": "1000"}
+    assert not ask.options(limits=[]).call(7, 1234).new_job(0).job.headers
+
+
+def test_a_stated_header_takes_precedence_over_an_encrypted_argument() -> None:
+    app, ask, started = _encrypted_app()
+    with Kit(app) as kit:
+        app.enqueue_many(ask.options(headers={"tokens": "25"}).call(7, 1) for _ in range(8))
+        kit.advance(seconds=10)
+        assert len(started) == 4
 
 
 @pytest.mark.parametrize(("args", "fits"), [({"n": 9}, False), ({"n": 1}, True), ({"m": 9}, True)])

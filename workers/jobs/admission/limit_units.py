@@ -13,7 +13,9 @@ Under a limit with a cost:
 """
 
 import math
+from collections.abc import Iterable, Mapping
 
+from coord.workers.jobs.fields.headers import COST
 from coord.workers.jobs.job import Job
 
 NUMBER_MAX = 1_000_000_000
@@ -29,11 +31,22 @@ def units_of(job: Job, cost: str) -> int | None:
     """Return a job's cost in units, from the argument or header that `cost` names.
 
     Return 1 if `cost` is empty, and None if neither is a finite number. An encrypted argument is
-    not, so its header counts.
+    not, so its header counts, or else the one from `with_cost_headers`.
     """
     if not cost:
         return 1
-    return _to_units(job.args.get(cost)) or _to_units(job.headers.get(cost))
+    stated = _to_units(job.args.get(cost)) or _to_units(job.headers.get(cost))
+    return stated or _to_units(job.headers.get(COST + cost))
+
+
+def find_units(costs: Iterable[str], args: Mapping[str, object]) -> dict[str, int]:
+    """Return the units of those of these arguments that are numbers."""
+    return {cost: units for cost in costs if (units := _to_units(args.get(cost)))}
+
+
+def with_cost_headers(headers: Mapping[str, str], units: Mapping[str, int]) -> dict[str, str]:
+    """Add the units of arguments that will be encrypted, unless a header already states them."""
+    return {**headers} | {COST + cost: str(units[cost]) for cost in units if cost not in headers}
 
 
 def _to_units(raw_cost: object) -> int | None:

@@ -74,8 +74,9 @@ class Unique(_UniqueAliases):
     Attributes:
         key: "args" to use all arguments, a template such as "{user}", or a function that returns
             the key. The function gets the arguments by name, converted to built-in types.
-        window: how long the key stays reserved after enqueuing, even if the job has ended. With 0,
-            it is reserved until the job ends.
+        window: how long the key stays reserved after enqueuing, even if the job has ended. The
+            outcome is kept at least as long. A job that ends without having started frees the key.
+            With 0, it is reserved until the job ends.
         policy: what to do with a second job: "reject" it, "keep" the first job, or "replace" the
             first job if that is still waiting. With "debounce", a waiting first job takes the new
             arguments and delay. If the first job has started, the second runs after it.

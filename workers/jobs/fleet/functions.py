@@ -7,6 +7,7 @@ it. If there is no record, or one of a later version, the worker may know any fu
 import hashlib
 from collections.abc import Collection, Mapping
 from functools import cached_property, lru_cache
+from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
@@ -14,12 +15,17 @@ from msgspec.structs import replace
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.fields.encoded import MARK, SEAL, describe_codecs
+from coord.workers.jobs.fields.headers import APPLICATION
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.job import FLOW, FLOW_FORMAT, Job
 from coord.workers.jobs.keys import Places
 
 BAD_ARGUMENTS = "bad arguments"  # prefix of the error if the function is known
 VERSION = 1
 _HASH_CHARS = 16
+# With a name, in `Wanted.refused`: all other named applications refuse the job. It is not a field
+# of its own, because workers of 0.13.0 must compute the same kind.
+ONLY_FOR = "only for "
 
 
 class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
@@ -42,6 +48,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         queues: the queues or patterns from which it runs; () for all, or if unknown.
         is_alias: whether this is another path of a Django task, which forms do not offer.
         positional: the positional parameters of a Django task; None for any other function.
+        applications: the explicit name of its application, and the former ones; () for none.
     """
 
     required: tuple[str, ...] = ()
@@ -60,6 +67,11 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     queues: tuple[str, ...] = ()
     is_alias: bool = False
     positional: tuple[str, ...] | None = None
+    applications: Annotated[tuple[str, ...], Since(10, is_optional=True)] = ()
+
+    def is_foreign_to(self, application: str) -> bool:
+        """Tell whether the function's application and this one have different explicit names."""
+        return bool(application and self.applications) and application not in self.applications
 
     def fault(self, args: Collection[str]) -> str:
         """Explain why the function cannot take arguments with these names; "" if it can."""
@@ -104,7 +116,7 @@ class Wanted(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         name: the name of the function.
         args: the names of the arguments, sorted.
-        refused: hashes of parameters that do not accept the values, sorted.
+        refused: hashes of parameters that do not accept the values, sorted; see also ONLY_FOR.
         why: the reason given by the first worker that left such a job.
     """
 
@@ -112,6 +124,11 @@ class Wanted(msgspec.Struct, frozen=True, omit_defaults=True):
     args: tuple[str, ...] = ()
     refused: tuple[str, ...] = ()
     why: str = ""
+
+    @property
+    def has_bad_arguments(self) -> bool:
+        """Whether a worker has the function, and has refused the values of the arguments."""
+        return not all(refusal.startswith(ONLY_FOR) for refusal in self.refused)
 
     @property
     def kind(self) -> str:
@@ -135,6 +152,11 @@ class KnownFunctions(msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
         """A hash of these functions and their parameters."""
         return hashlib.sha256(encode_functions(self)).hexdigest()[:_HASH_CHARS]
 
+    @property
+    def application(self) -> str:
+        """The explicit name of the application; "" if it has none."""
+        return next((name for each in self.functions.values() for name in each.applications), "")
+
     def has_durable(self, among: Collection[str] | None = None) -> bool:
         """Tell whether any function is durable; `among` restricts the check to those names."""
         names = self.functions.keys() if among is None else self.functions.keys() & among
@@ -151,6 +173,10 @@ class KnownFunctions(msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
         parameters = self.functions.get(name)
         if parameters is None:
             return f"no job function named {name!r}"
+        for refusal in refused:
+            owner = refusal.removeprefix(ONLY_FOR)
+            if owner != refusal and parameters.is_foreign_to(owner):
+                return explain_owner(owner)
         if fault := parameters.fault(args):
             return f"{BAD_ARGUMENTS}: {name}: {fault}"
         return f"{BAD_ARGUMENTS}: {name}: refused before" if parameters.types in refused else ""
@@ -159,6 +185,26 @@ class KnownFunctions(msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
 def wanted_by(job: Job, refused: Collection[str] = (), why: str = "") -> Wanted:
     """Return what a worker needs to run a job."""
     return Wanted(job.name, tuple(sorted(job.args)), tuple(sorted(refused)), why)
+
+
+def kinds_of(job: Job) -> list[str]:
+    """Return the kinds under which a job may be left, unless its values were refused."""
+    application = job.headers.get(APPLICATION)
+    refusals = [(), (ONLY_FOR + application,)] if application else [()]
+    return [wanted_by(job, refused).kind for refused in refusals]
+
+
+def explain_owner(application: str) -> str:
+    """Return why a job waits for another application, and what to do."""
+    return (
+        f"it belongs to the application {application!r}; start a worker of that application, or if"
+        f" it was renamed, pass former_names=[{application!r}] to its App"
+    )
+
+
+def named_functions_key(places: Places, name: str) -> bytes:
+    """Like `last_functions_key`, for an explicit name instead of an import path."""
+    return last_functions_key(places, f"@{name}")
 
 
 def last_functions_key(places: Places, application: str = "") -> bytes:

@@ -77,6 +77,12 @@ def was_claimed(job: Job) -> bool:
     return job.was_claimed or job.was_started or job.was_lost
 
 
+def may_have_started(job: Job) -> bool:
+    """Tell whether a job shows a start, or a lost claim that may have had one."""
+    is_lost = job.was_lost or job.lost > 0
+    return is_lost or is_started(job) or job.was_started or job.is_durable or bool(job.history)
+
+
 def is_in_company(job: Job) -> bool:
     """Tell whether a crash cannot be blamed on this job: it is not recorded as running alone."""
     return job.started_in_company or not job.started_claim

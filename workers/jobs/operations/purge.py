@@ -25,7 +25,7 @@ from coord.recipes.errors import Contended
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.calls.order import order_limit, width_of
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.fleet.functions import wanted_by
+from coord.workers.jobs.fleet.functions import kinds_of
 from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.lifecycle.durable import FlowKeys
@@ -233,7 +233,7 @@ async def _drop_selected(
             continue
         chunk.append(status)
         if status.state is State.PARKED and status.job is not None:
-            kinds.add(wanted_by(status.job).kind)
+            kinds.update(kinds_of(status.job))
         if len(chunk) == CHUNK_JOBS:
             removed_count += await drop(job_space, chunk, warn)
             chunk = []

@@ -31,7 +31,9 @@ from coord.workers.functions.foreign_tasks import job_type_of
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks, select_enqueue_hooks
 from coord.workers.gates.conditions import Arrived
+from coord.workers.jobs.admission.limit_units import with_cost_headers
 from coord.workers.jobs.calls.options import JobOptions, options_like
+from coord.workers.jobs.fields.headers import APPLICATION
 from coord.workers.jobs.fields.partition_names import name_or_template, uses_any
 from coord.workers.jobs.fields.tag_templates import fill_known_tags
 from coord.workers.jobs.fields.templates import fill_known_limits, templates_not_using
@@ -71,7 +73,7 @@ def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
         for call in calls
     )
     templates = (
-        (call, with_stage_key(job_template, call, has_all_args=True))
+        (call, with_stage_key(_with_application(job_template, call), call, has_all_args=True))
         for call, job_template in plain_templates
     )
     return tuple(
@@ -100,11 +102,23 @@ def template_with(job: JobType[..., Any], args: dict[str, object]) -> JobTemplat
     """Like `template`, for arguments that may carry type notes."""
     options = job.default_options
     known_part: AppCall[object] = AppCall(
-        job.name, args, options, codecs=job._app.codecs, declared=job._declared
+        job.name,
+        args,
+        options,
+        codecs=job._app.codecs,
+        declared=job._declared,
+        application=job._app._explicit_name,
     )
     call = stage_call(job.name, options, args, job._declared, job._declared.tags)
-    call = with_stage_key(call, known_part, has_all_args=False)
+    call = with_stage_key(_with_application(call, known_part), known_part, has_all_args=False)
     return DeclaredCall.checking(call, partial(job.signature.check, args))
+
+
+def _with_application(job_template: JobTemplate, call: AppCall[Any]) -> JobTemplate:
+    """Record the application of a call, if that has an explicit name."""
+    if not call._application:
+        return job_template
+    return job_template._with_headers(job_template.headers | {APPLICATION: call._application})
 
 
 def arrival_of(call: AppCall[Any]) -> Arrived:
@@ -187,6 +201,9 @@ def _encode_template(call: JobTemplate, stage: Stage, codecs: Codecs) -> JobTemp
     notes = notes_in_headers(call.headers)
     sealed_notes = {name: seal_note(codecs, call.name, name, notes[name]) for name in notes}
     call = _with_fitting_notes(call, sealed_notes)
+    if codecs.reveal_costs:
+        costs = codecs.reveal_costs(call.name, call.queue, limits, call.args)
+        call = call._with_headers(with_cost_headers(call.headers, costs))
     return replace(call, args=args, partition=partition).with_all_limits(limits)
 
 

@@ -4,6 +4,7 @@ intake                  connects the other modules, and decides which claimed jo
 room                    tells how many jobs the worker can take
 claimer, announcements  claim jobs, and watch for jobs that need a separate claim
 unrunnable_jobs         leaves jobs to the workers that can run them
+foreign_jobs            recognises the jobs of another application with the same function name
 circuit_breaker         keeps a worker on which a function fails from taking all its jobs
 run_periods             adds the period to jobs that are older than their schedule's `covers`
 scheduled_retries       stops or postpones a retry because of its schedule
