@@ -104,11 +104,6 @@ class AsyncJobHandle[R]:
     _find_signal_warning: Callable[[JobId, str], Coroutine[Any, Any, str]] | None = None
     """Set by the application; returns why the name of a signal looks wrong, or ""."""
     _deferral: SignalDeferral | None = None
-    is_duplicate: bool | None = None
-    """Whether the policy "keep" dropped the call, so that this handle refers to an earlier job.
-
-    None unless the call has just enqueued the job directly, without an outbox or durable function.
-    """
 
     def __init__(
         self,
@@ -124,6 +119,9 @@ class AsyncJobHandle[R]:
         self.returns = returns  #: the annotated return type of its function
         self.id = job_id
         self.is_kept = is_kept  #: False if its outcome is known not to be stored
+        #: True if the policy "keep" dropped the call, so that this is the handle of an earlier job;
+        #: None unless it comes from a direct enqueue, without an outbox or durable function
+        self.is_duplicate: bool | None = None
 
     if not TYPE_CHECKING:
 
