@@ -164,10 +164,28 @@ class History:
         node = self._generate()
         self._create(node)
         if self.draw.random() < 0.3:
-            self.outbox.add(self.db, self._call(node))
-            self.db.commit()
+            self._add_row(node)
         else:
             self.root_ids[node] = self._job_of(node).enqueue(node.number).id
+
+    def _add_row(self, node):
+        row = self.outbox.add(self.db, self._call(node))
+        self.db.commit()
+        return row.id
+
+    def cancel_waiting_row(self):
+        """Cancel one of two rows that no relay has seen, by its tag or by its ID."""
+        node, other = self._generate(), self._generate()
+        self._create(node)
+        self._create(other)
+        row_id = self._add_row(node)
+        self._add_row(other)
+        if node.tag and self.draw.random() < 0.7:
+            self.cancel_tag(node.tag)
+        else:
+            stop = Stop({node}, 0, len(self.effects))
+            assert self.app.jobs.cancel(row_id) is State.CANCELLED
+            self._record(stop, {*node.walk()}, 0)
 
     def join_key(self):
         node = Node(-1, "keyed", "", 0, "", self.draw.choice(("x", "y")))
@@ -187,8 +205,8 @@ class History:
             with suppress(Refused):
                 self.app.wait(replay_unseen(self.store, status.id))
 
-    def cancel_tag(self):
-        tag = self.draw.choice(TAGS)
+    def cancel_tag(self, tag=""):
+        tag = tag or self.draw.choice(TAGS)
         cancellation = TagCancellation.of_tag(self.store.job_space, tag)
         expected = self.app.wait(cancellation.preview(1_000)).reach
         result = self._stop_tag(tag, partial(self.app.jobs.cancel_tagged, tag))
@@ -262,7 +280,7 @@ class History:
     def run(self):
         steps = [self.enqueue, self.advance, self.advance, self.cancel_tag, self.cancel_root]
         steps += [self.cancel_tag_while_workers_run, self.join_key, self.delete_parents]
-        steps += [self.retry_dead, self.enqueue, self.cancel_tag]
+        steps += [self.retry_dead, self.enqueue, self.cancel_tag, self.cancel_waiting_row]
         self.hours_left = 60
         with closing(self.db), Kit(self.app, check_failures=False, check_flows=False) as self.kit:
             self.store = self.app.wait(self.app.store())
