@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from coord.workers import App, AsyncFlow, Flow, Kit, Snooze, State
+from coord.workers import App, AsyncFlow, Flow, Kit, Retry, Snooze, State
 from coord.workers.flows.journal import putting
 from coord.workers.flows.records import Kind, Record, Status, decode_record, encode_record
 from coord.workers.flows.suspensions import build_replay_txns
@@ -154,6 +154,17 @@ def test_a_snooze_neither_starts_nor_clears_the_day(errors, expected):
         shop.start()
         kit.advance(hours=26)
         assert shop.outcome == expected
+
+
+@pytest.mark.parametrize(("cause", "expected"), [(None, 2), (TimeoutError(), 1)])
+def test_a_step_can_plan_a_retry_for_another_day_unless_it_got_no_answer(cause, expected):
+    retry = Retry("insufficient funds", after="1d")
+    retry.__context__ = cause
+    shop = Shop(retry)
+    with shop.kit:
+        shop.start()
+        shop.pause(hours=25)
+    assert shop.requests == expected
 
 
 def test_a_checkpoint_starts_the_day_again():

@@ -9,7 +9,8 @@ If only attempts of the second kind were made, nobody knows whether the step rea
 runs again, and stops at the line that reads it.
 
 A checkpoint clears the time, and so does a person who wakes or retries the job after the expiry. A
-reload does not, and a `Snooze` neither sets nor clears it. For jobs, see `unanswered`.
+reload does not. A `Snooze` neither sets nor clears it, and neither does a `Retry` that an answer
+postpones by a day or more. For jobs, see `unanswered`.
 """
 
 from collections.abc import Iterable
@@ -17,6 +18,8 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from coord.workers.flows.records import RELOAD, Record
+from coord.workers.flows.replay.failures import is_unanswered
+from coord.workers.functions.context import Retry, Snooze
 from coord.workers.jobs.job import JournalLine
 from coord.workers.jobs.lifecycle.unanswered import KEY_LIFETIME_MS
 
@@ -24,6 +27,12 @@ from coord.workers.jobs.lifecycle.unanswered import KEY_LIFETIME_MS
 def noted(record: Record, now_unix_ms: int) -> Record:
     """Return a step's record after an attempt that may have taken effect with its key."""
     return record if record.key_used_unix_ms else replace(record, key_used_unix_ms=now_unix_ms)
+
+
+def is_planned_repetition(error: Exception) -> bool:
+    """Tell whether a step has chosen to use its key again, however late that will be."""
+    is_for_another_day = isinstance(error, Retry) and (error.after_ms or 0) >= KEY_LIFETIME_MS
+    return isinstance(error, Snooze) or (is_for_another_day and not is_unanswered(error))
 
 
 def with_key_read(record: Record, has_read_key: bool) -> Record:
