@@ -36,6 +36,7 @@ from coord.workers.functions.context import (
     Running,
     Skip,
     Snooze,
+    UnintendedFailure,
     job_here,
     part_of,
     unwrap_group,
@@ -234,7 +235,7 @@ class Runnable:
         try:
             return self._signature.result_note(result, is_passed_on=running.job.is_staged)
         except BadArguments as error:
-            raise NoRetry(
+            raise UnintendedFailure(
                 f"the function has finished and had its effects, but its result is refused: {error}"
             ) from None
 

@@ -12,6 +12,8 @@ import sys
 import typing
 from collections import deque
 from collections.abc import Iterable, Mapping
+from datetime import timedelta
+from decimal import Decimal
 from itertools import chain, compress, repeat
 from typing import Any
 
@@ -22,6 +24,7 @@ _CACHE_SIZE = 4096
 _SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 _MAPPINGS = (dict, frozendict)
 _SEQUENCES = (list, tuple, set, frozenset, deque)
+_CAN_BE_EMPTY = _SCALARS | {Decimal, timedelta, *_MAPPINGS, *_SEQUENCES}
 _PLAIN = _SCALARS | {dict, list, tuple}
 
 
@@ -61,7 +64,7 @@ def list_omitted_fields(instance: Any) -> list[str]:
 
 
 def _meets_condition(value: object, field: Any) -> bool:
-    is_empty = type(value) in (*_SCALARS, *_MAPPINGS, *_SEQUENCES) and not value
+    is_empty = type(value) in _CAN_BE_EMPTY and not value
     return not is_empty and bool(field.exclude_if(value))
 
 

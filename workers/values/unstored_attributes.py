@@ -5,12 +5,17 @@ them again in the receiver. That gives the same value if it is derived from the 
 the environment. It gives another value for a random ID, or for one that was assigned later.
 
 To tell these apart, the sender restores the object as a receiver would, and compares the two.
+If the attribute is still empty in that copy, it first reads the properties that may fill it.
 """
 
 import contextvars
 import decimal
+import inspect
 from collections.abc import Callable, Iterable, Sized
+from contextlib import suppress
 from enum import Enum
+from functools import lru_cache, partial
+from types import FunctionType
 from typing import Any
 
 from coord.workers.values.allowed_classes import container_of, is_data_class, items_of
@@ -43,13 +48,39 @@ def find_changed_attribute(sent: object, restore: Callable[[], object]) -> str:
             fields = fields_of(original)
             unstored = {name: fields.pop(name) for name in list_omitted_fields(original)}
             for name, value in (unstored | private_attributes(original)).items():
-                created = getattr(restored, name, None)
-                if not (_is_new_cache(name, created) or _is_equivalent(value, created, compared)):
+                if not _is_recreated(restored, name, value, compared):
                     return f"{cls.__name__}.{name}"
             pairs += ((value, getattr(restored, name, None)) for name, value in fields.items())
         elif (kind := container_of(cls)) and container_of(restored_cls):
             pairs += zip(items_of(original, kind), items_of(restored, kind), strict=False)
     return ""
+
+
+def _is_recreated(
+    restored: object, name: str, value: object, compared: set[tuple[int, int]]
+) -> bool:
+    """Tell whether an object has an attribute's value, or gets it when a property is first read."""
+    created = getattr(restored, name, None)
+    if _is_new_cache(name, created):
+        return True
+    if _is_empty(created) and not (_is_resource(value) or _is_empty(value)):
+        cls: type = type(restored)
+        for getter in _list_getters(cls, name):
+            with suppress(Exception):  # the attribute then stays different
+                _call_as_receiver(partial(getter, restored))
+    return _is_equivalent(value, getattr(restored, name, None), compared)
+
+
+@lru_cache(1024)
+def _list_getters(cls: type, name: str) -> list[Callable[[object], object]]:
+    """Return the getters of the properties that use an attribute. Methods may have effects."""
+    return [
+        member.fget
+        for _, member in inspect.getmembers_static(cls)
+        if isinstance(member, property)
+        and isinstance(member.fget, FunctionType)
+        and name in member.fget.__code__.co_names
+    ]
 
 
 def _call_as_receiver(restore: Callable[[], object]) -> object:
@@ -64,8 +95,11 @@ def _call_as_receiver(restore: Callable[[], object]) -> object:
 
 def _is_new_cache(name: str, created: object) -> bool:
     """Tell whether an attribute is named as a cache and starts empty, so that it is refilled."""
-    is_empty = created is None or (isinstance(created, Sized) and not len(created))
-    return "cache" in name.lower() and is_empty
+    return "cache" in name.lower() and _is_empty(created)
+
+
+def _is_empty(value: object) -> bool:
+    return value is None or (isinstance(value, Sized) and not len(value))
 
 
 def _is_equivalent(original: Any, created: Any, compared: set[tuple[int, int]]) -> bool:

@@ -9,6 +9,7 @@ import threading
 from contextvars import ContextVar
 from dataclasses import dataclass, field, make_dataclass
 from datetime import time, tzinfo
+from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any
 from zoneinfo import ZoneInfo
@@ -257,6 +258,47 @@ def test_a_model_with_clients_and_filled_caches_is_sent():
     assert (type(got._client), got.session > session) == (Client, True)
 
 
+class Cart(BaseModel):
+    lines: list[int]
+    _totals: list[int] = []
+    _request_id: int | None = None
+    _tenant: str | None = None
+
+    @property
+    def total(self):
+        self._totals = self._totals or [sum(self.lines)]
+        return self._totals[0]
+
+    @property
+    def request_id(self):
+        self._request_id = self._request_id or next(NUMBERS) + 1
+        return self._request_id
+
+    @property
+    def tenant(self):
+        self._tenant = self._tenant or TENANT.get()
+        return self._tenant
+
+    def submit(self):
+        raise SystemExit(self._request_id)  # a method may have effects
+
+
+def test_an_attribute_that_a_property_fills_with_the_same_value_is_sent():
+    cart = Cart(lines=[1, 2])
+    assert cart.total == send(Cart, cart)[0].total == 3
+    with pytest.raises(BadArguments, match=r"Cart\._totals"):
+        send(Cart, assigned(cart, _totals=[4]))
+
+
+@pytest.mark.parametrize("name", ["request_id", "tenant"])
+def test_an_attribute_that_a_property_fills_with_another_value_is_refused(name):
+    cart = Cart(lines=[])
+    with TENANT.set("acme"):
+        getattr(cart, name)
+        with pytest.raises(BadArguments, match=rf"Cart\._{name}"):
+            send(Cart, cart)
+
+
 def test_a_declared_request_id_is_the_same_in_every_attempt():
     payment = DeclaredPayment(5)
     assert send(DeclaredPayment, payment)[0]._request_id == payment._request_id
@@ -301,6 +343,28 @@ def test_a_refused_result_is_not_retried_and_says_that_the_function_has_run():
             handle.signal("paid", Payment(5))
         kit.advance(hours=7)
     assert charges == [5]
+
+
+def test_a_refused_result_does_not_start_the_undos_of_its_parent():
+    app = App()
+    undone = []
+
+    @app.job
+    def charge() -> Payment:
+        return Payment(5)
+
+    def release() -> None:
+        undone.append("release")
+
+    @app.job
+    def order(flow: Flow) -> None:
+        flow.undo(release)
+        charge.enqueue().result()
+
+    with Kit(app, check_flows=False, check_failures=False) as kit:
+        handle = order.enqueue()
+        kit.advance(minutes=1)
+        assert (handle.status().state, undone) == (State.LATER, [])
 
 
 # --- excluded fields ---
@@ -388,6 +452,13 @@ def test_a_condition_that_only_shortens_the_output_changes_nothing():
     assert send(Update, Update(note=None))[0].model_dump(exclude_unset=True) == {}
     assert send(Update, Update(note=None))[0].note is None
     assert send(ConditionalExport, ConditionalExport(key="public"))[0].key == "public"
+
+
+def test_a_condition_may_omit_a_decimal_zero():
+    class Line(BaseModel):
+        discount: Decimal = Field(exclude_if=lambda discount: discount == 0)
+
+    assert send(Line, Line(discount=0))[0].discount == 0
 
 
 def test_stored_values_keep_the_attributes_that_0_13_has_stored():
