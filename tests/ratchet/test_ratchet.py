@@ -15,7 +15,7 @@ record the figures again, and give the reason in the commit:
     .venv/bin/python -m tests.ratchet.record"""
 UNNEEDED = {
     "member": {"asyncio", "ssl"},
-    "worker": {"coord.workers.flows.waker", "coord.workers.pipelines.stops", "cronsim", "rich"},
+    "worker": {"coord.workers.flows.waker", "coord.workers.limits.store", "cronsim", "rich"},
 }
 
 

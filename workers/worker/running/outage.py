@@ -114,6 +114,8 @@ class OutageGuard:
 
     async def _read_rules(self, limits: list[str]) -> dict[str, bool]:
         """Read limits, and return for each whether it restricts concurrency."""
+        if not limits:  # plain jobs must not import the code for limits
+            return {}
         places = self._settings.places
         rules = await until_answered(lambda: read_rules(self._client, places, limits))
         return {name: bool(rule and rule.concurrency) for name, rule in rules.items()}
