@@ -96,7 +96,8 @@ def test_upstream_runs_do_not_wake_the_pipelines_that_wait_for_other_ones(monkey
     with Reports(overlap="allow").kit as kit:
         kit.advance(hours=49)
     assert len(set(readers)) == 8
-    assert len(readers) < 16
+    # A gate is read when its run starts, and again after the run is marked as blocked.
+    assert len(readers) < 20
 
 
 @pytest.mark.parametrize("repair", ["retry", "run", "backfill", "mark"])
