@@ -82,6 +82,8 @@ def awaited_due_times(
         return [start] if start < end else []
     times_in_interval = list(other.interval_starts(start, end, DUE_TIMES_MAX + 1))
     length_ms = end - start
+    if length_ms > DAY_MS_MAX:  # a run for several days needs each of them
+        times_in_interval = sorted({*times_in_interval, *other.lost_date_starts(start, end)})
     is_daily = same_day and (length_ms == 0 or length_ms >= DAY_MS_MIN)
     # A one-day interval contains two daily scheduled times only when the clocks change.
     if (
