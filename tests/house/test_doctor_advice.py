@@ -14,6 +14,7 @@ COMMAND = re.compile(
 FOLLOWING_PROSE = re.compile(r" (to|lists|updates) .*")
 SOME_JOB = "mail:500000000000000220000"
 VALUES = {
+    "again": " --again",
     "origin.day": "2026-01-07",
     "recipe.options": "--like worker",
     "instance": "search 10.0.0.7:80",

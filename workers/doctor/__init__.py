@@ -22,6 +22,7 @@ Stalled work:
 Schedules and pipelines:
   run_findings       lost runs, missed deadlines and failed pipelines
   missed_runs        scheduled runs that did not happen
+  waiting_runs       the upstream run or overlap lock that a pipeline waits for
   outdated_runs      the runs whose input has changed since they used it
   earlier_work       outdated runs that were followed by a run with other parameters
   stopped_runs        rejected runs, and corrections for days whose run was cancelled

@@ -16,10 +16,9 @@ from coord.workers.doctor.approvals import read_pipeline_approvals
 from coord.workers.doctor.backlog import HOUR_MS, PATIENCE_MS, Backlog, waiting_text
 from coord.workers.doctor.incomplete_runs import awaited_sources_text
 from coord.workers.doctor.run_health import RunHealth
+from coord.workers.doctor.waiting_runs import describe_lock_holder, describe_lost_upstream
 from coord.workers.errors import UnknownPipeline
 from coord.workers.gates.conditions import RunDone, leaves
-from coord.workers.gates.run_reads import RuleVersions, RunHistory
-from coord.workers.gates.run_states import UNSUCCESSFUL_STATES, format_scheduled_time
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.job_space import JobSpace
@@ -36,7 +35,7 @@ from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.scheduler.beat_queues import NEEDS_BEAT, is_beat_queue
 from coord.workers.schedules.store import Listed
 from coord.workers.timetable.intervals import read_fired
-from coord.workers.timetable.times import count_due_times, interval_start, iso
+from coord.workers.timetable.times import count_due_times, interval_start
 
 DESCRIBED_MAX = 10  # for so many stalled pipelines of a schedule, the upstream history is read
 _FAIL_WITH_UPSTREAM = (
@@ -197,6 +196,7 @@ async def read_stage_backlogs(
     jobs, unless a queue of these jobs is among the subjects in `stalled`.
     """
     pipelines = PipelineStore(job_space)
+    runs_by_id = dict(runs.living)
     live_runs = {(run.schedule, run.info.due_unix_ms) for _, run in runs.living if run.info}
 
     async def read_backlog(id_and_run: tuple[str, Run]) -> Backlog | None:
@@ -237,23 +237,26 @@ async def read_stage_backlogs(
         siblings = idle_by_schedule[run.schedule]
         is_described = pipeline in siblings[:DESCRIBED_MAX]
         upstream, repair = (
-            await _describe_lost_upstream(job_space, spec, run) if is_described else ("", ())
+            await describe_lost_upstream(job_space, spec, run) if is_described else ("", ())
         )
         patience_ms = PATIENCE_MS if upstream and run._lacks_turn else DAY_MS
         if now - advanced_unix_ms(run) < patience_ms:
             return None
+        missing = await awaited_sources_text(job_space, pipeline, spec, run)
+        why = upstream
+        if not (upstream or missing):
+            why, repair = await describe_lock_holder(job_space, run, runs_by_id)
         remedy += repair + see(f"pipeline show {pipeline}")
         if upstream and len(siblings) > 1:
             remedy += (_FAIL_WITH_UPSTREAM,)
         if run.schedule and is_described and not repair:
             remedy += (f"after a deployment, coord pipeline retry {pipeline} updates its stages",)
-        missing = await awaited_sources_text(job_space, pipeline, spec, run)
         return Backlog(
             Subject("pipeline", pipeline), "stalled",
             f"no stage of {run.title} has started or finished",
             advanced_unix_ms(run), patience_ms, remedy=remedy, extent=(advanced_unix_ms(run),),
             is_held=True, awaits=(*sorted(queues), *sorted(failed), "steward"),
-            why=upstream or missing, safe_why=upstream or (missing and "sources are missing"),
+            why=why or missing, safe_why=why or (missing and "sources are missing"),
         )  # fmt: skip
 
     idle_runs = [
@@ -281,38 +284,6 @@ def _find_awaited_schedules(spec: Pipeline, run: Run) -> set[str]:
     """Return the schedules whose runs the gates of a pipeline's waiting stages refer to."""
     conditions = (*leaves(stage.gate) for stage in find_stages_at_gates(spec, run))
     return {leaf.schedule for leaf in conditions if isinstance(leaf, RunDone)}
-
-
-async def _describe_lost_upstream(
-    job_space: JobSpace, spec: Pipeline, run: Run
-) -> tuple[str, Remedy]:
-    """Name the first awaited run that will not succeed by itself, and the remedy if it is known."""
-    rules = RuleVersions(job_space.client, job_space.places)
-    unfinished: tuple[str, Remedy] | None = None
-    for leaf in (*leaves(stage.gate) for stage in find_stages_at_gates(spec, run)):
-        if run.info and isinstance(leaf, RunDone):
-            history = RunHistory(job_space.client, job_space.places, leaf.schedule, rules)
-            with if_permitted():
-                for upstream in await history.awaited_at_gate(run.info, leaf) or ():
-                    due = format_scheduled_time(run.info, upstream.due_unix_ms)
-                    subject = f"{leaf.schedule} of {due}"
-                    if upstream.is_rejected and not upstream.is_done:
-                        return f"{subject} was rejected, and needs a correction", ()
-                    if upstream.state in UNSUCCESSFUL_STATES:
-                        how = "has not succeeded" if upstream.run else "has no run"
-                        time = iso(upstream.due_unix_ms, run.info.zone)
-                        remedy = fix(f"schedule run {leaf.schedule} --due {time} --overlap")
-                        mark = (
-                            f"coord schedule mark-done {leaf.schedule} --due {time} --reason TEXT"
-                        )
-                        remedy += (f"to continue without that run: {mark}",)
-                        return f"it waits for {subject}, which {how}", remedy
-                    if run._lacks_turn and upstream.run and not (upstream.is_done or unfinished):
-                        is_sending = upstream.state == "sending"
-                        how = "has unfinished spawned jobs" if is_sending else "has not ended"
-                        why = f"it waits for {subject}, which {how}"
-                        unfinished = why, see(f"schedule runs {leaf.schedule}")
-    return unfinished or ("", ())
 
 
 def _may_depend_on(run: Run, other: Run) -> bool:

@@ -8,6 +8,7 @@ from coord.doctor.finding import Finding, Remedy, Subject, error, fix, note, see
 from coord.workers.doctor.missed_runs import LostDue
 from coord.workers.doctor.outdated_runs import OutdatedRuns
 from coord.workers.doctor.run_health import RunHealth, ScheduleHealth
+from coord.workers.doctor.waiting_runs import advise_merged_holes
 from coord.workers.formatting.run_text import backfill_text
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import due_text, local_time
@@ -103,17 +104,12 @@ def _describe_merged_runs(lost: LostDue) -> Finding:
     """Describe the holes of a late run that has read its interval."""
     name = lost.listed.schedule.name
     first = local_time(lost.first_unix_ms, lost.listed.schedule.rule.zone).isoformat()
-    period = f"{first} --to {lost.due.isoformat()}"
     text = (
         f"the run of {due_text(lost.due)} did not take place, but a late run may include its work"
     )
     if lost.count > 1:
         text += f"; earlier ones: {lost.count - 1}"
-    remedy = (
-        "if each run processes its whole interval, set covers_interval=True, and run: "
-        f"coord schedule mark-done {name} --due {period} --reason TEXT",
-        f"otherwise: coord schedule backfill {name} --from {period} --missing --again",
-    )
+    remedy = advise_merged_holes(name, first, lost.due.isoformat(), has_read_interval=True)
     finding = warning(Subject("schedule", name), text, remedy=remedy)
     return finding.named(lost.how, lost.due_unix_ms, lost.number)
 

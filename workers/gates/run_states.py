@@ -98,6 +98,8 @@ def _describe_upstream_run(leaf: RunDone, waiting_run: RunInfo, run: AwaitedRun)
         return "it does not declare which dates its runs cover; set covers on that schedule"
     if run.state == "owed":
         return f"a backfill has yet to run {due}"
+    if run.is_lost_date:
+        return f"an edit has left {due} without a run; run it with --again, or mark it as done"
     if run.run is None:
         advice = "backfill it, or mark it as done"
         if run.state == "early":
@@ -106,7 +108,7 @@ def _describe_upstream_run(leaf: RunDone, waiting_run: RunInfo, run: AwaitedRun)
                 f". To run it, use `coord schedule run {leaf.schedule} --due {time} --overlap`"
             )
         reason_by_state = {
-            "missing": f", which was skipped; {advice}",
+            "missing": f", which was {'merged' if run.merged else 'skipped'}; {advice}",
             "early": f", when it did not exist; {advice}",
             "unknown": f" in its history any more; {advice}",
         }

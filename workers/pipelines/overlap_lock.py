@@ -17,6 +17,8 @@ A run that may overlap has no lock. It gets the same mark, so that the doctor re
 that the runs that wait for it let their own successors pass.
 """
 
+from collections.abc import Mapping
+
 import msgspec
 from attrs import frozen
 from msgspec.structs import replace
@@ -98,6 +100,22 @@ async def plan_lock_change(
 def may_give_up_lock(run: Run) -> bool:
     """Tell whether a run holds an overlap lock, and has started no stage."""
     return bool(run.schedule) and not (run.may_overlap or run._lacks_turn or _has_started(run))
+
+
+async def find_blocking_holder(
+    job_space: JobSpace, run: Run, live_runs: Mapping[str, Run]
+) -> str | None:
+    """Return the ID of the one of `live_runs` whose lock keeps `run` from starting, if any."""
+    if not run.schedule or run.may_overlap or _has_started(run):
+        return None
+    prefix = job_space.places.schedule_unique(run.schedule)
+    locks, _ = await read_all(job_space.client, prefix, prefix=True)
+    for key, kv in locks.items():
+        holder = key.removeprefix(prefix).decode(errors="replace")
+        is_working = holder in live_runs and _has_started(live_runs[holder])
+        if is_working and (run._lacks_turn or kv.value == RETURNED):
+            return holder
+    return None
 
 
 def _has_blockable_gate(spec: Pipeline) -> bool:

@@ -1,8 +1,10 @@
 """A run whose `RunDone` needs a person lets later runs pass, unless its schedule has an order."""
 
+import re
 from datetime import date
 from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
@@ -22,6 +24,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.gating.passed_runs import SUCCEEDED, build_return_ops
 from coord.workers.pipelines.lock_queue import LockQueue
 from coord.workers.pipelines.stepper import Stepper
+from tests.coord.cli.jobs.conftest import JobCommands
 from tests.workers.pipelines.sales import doctor
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "passed-runs-level-10.txt"
@@ -217,16 +220,27 @@ class Ledger:
 
         self._jobs = read, book
 
-    def release(self, gate=None):
+    def release(self, gate=None, cron="0 3 * * *"):
         read, book = self._jobs
         ledger = PipelineBuilder("ledger")
         ledger.stage(book, after=ledger.stage(read, gate=RunDone("load"))(), gate=gate)()
-        self.app.schedule("ledger", "0 3 * * *", ledger.build())
+        self.app.schedule("ledger", cron, ledger.build())
 
     def repair(self, day):
         self.bad_days.remove(day)
         self.app.schedules.run("load", due=date(2026, 3, day), overlap=True)
         self.kit.advance(seconds=23)
+
+
+def follow_advice(kit, finding, command):
+    """Run the `coord schedule` command that a finding names, word for word."""
+    words = re.search(f"coord (schedule {command} [^;]*)", finding.text)[1].split()
+    coord = JobCommands()
+    coord.cluster = kit._world.cluster
+    with mock.patch("time.time_ns", return_value=kit.now_unix_ms * 10**6):
+        result = coord(*words)
+    assert result.exit_code == 0, result.output
+    kit.advance(minutes=1)
 
 
 def test_repaired_runs_start_oldest_first_and_as_soon_as_the_lock_is_free():
@@ -282,9 +296,59 @@ def test_a_date_that_an_edit_has_lost_opens_no_gate(edit_hour):
         assert ledger.booked_days == [1, 2, 4]
         (finding,) = doctor(kit, "pipeline")
         assert "load of 2026-03-03 23:00 UTC, which has no run" in finding.text
-        ledger.app.schedules.run("load", due=date(2026, 3, 3), again=True)
-        kit.run()
+        follow_advice(kit, finding, "run")
         assert ledger.booked_days == [1, 2, 4, 3]
+
+
+def test_a_weekly_run_waits_for_a_date_that_an_edit_has_lost():
+    ledger = Ledger()
+    with ledger.kit as kit:
+        ledger.app.schedules.edit("load", cron="0 23 * * *")
+        ledger.release(cron="0 3 * * fri")
+        kit.advance(days=2, hours=12)
+        ledger.app.schedules.edit("load", cron="0 1 * * *")
+        kit.advance(days=3)
+        assert not ledger.booked_days
+        (finding,) = doctor(kit, "pipeline")
+        follow_advice(kit, finding, "run")
+        assert ledger.booked_days == [6]
+
+
+@pytest.mark.parametrize("command", ["mark-done", "backfill"])
+@pytest.mark.parametrize("reads_interval", [False, True])
+def test_one_command_of_the_doctor_repairs_all_days_of_an_outage(reads_interval, command):
+    app = App()
+    reported_days = []
+
+    @app.periodic("0 2 * * *")
+    @app.job
+    def refresh(ctx: Context) -> None:
+        assert not reads_interval or ctx.run.interval
+
+    @app.job
+    def report(ctx: Context) -> None:
+        reported_days.append(ctx.run.day.day)
+
+    reports = PipelineBuilder("report")
+    reports.stage(report, gate=RunDone("refresh"))()
+    app.periodic("0 3 * * *", reports.build())
+    with Kit(app, start="2026-03-01T00:00:00Z") as kit:
+        kit.advance(days=2, hours=9, workers=False)
+        kit.advance(minutes=15)
+        finding = doctor(kit, "pipeline")[0]
+        assert "covers_interval" in finding.text
+        follow_advice(kit, finding, command)
+    assert reported_days == [3, 1, 2]
+
+
+def test_the_doctor_names_the_run_that_holds_the_lock():
+    ledger = Ledger(1)
+    with ledger.kit as kit:
+        ledger.release(Approval("finance"))
+        kit.advance(days=1, hours=9)
+        ledger.repair(1)
+        (finding,) = (found for found in doctor(kit, "pipeline") if found.problem == "stalled")
+        assert "it cannot start until ledger of 2026-03-02 03:00 UTC has ended" in finding.text
 
 
 def test_an_order_that_is_declared_after_a_bad_night_causes_no_deadlock():
