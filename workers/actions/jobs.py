@@ -149,7 +149,7 @@ class JobAction:
             case "end-retries":
                 await jobs.end_retries(job_id, by=self.by)
             case "cancel":
-                state = await jobs.cancel(job_id, self.cause, now=self.skips_undos, by=self.by)
+                state = await jobs._cancel(job_id, self.cause, now=self.skips_undos, by=self.by)
                 if state not in (State.CANCELLED, State.RUNNING):
                     status = await jobs.find(job_id)
                     if status is not None and find_branch(status) is None:
@@ -534,7 +534,7 @@ class _Selection:
                 "spared": reach.spared,
                 "dead": reach.dead,
             }
-        if not (details["count"] or reach.dead):
+        if not (details["count"] or reach.dead or reach.paged):
             question = _QUESTIONS[verb].format("jobs")
             return Plan(question=question, refusal=self._explain_refusal(), details=details)
         notes = _count_errors(jobs)
@@ -596,6 +596,8 @@ class _Selection:
     def _name_many(self, reach: Reach, *, is_cut: bool) -> str:
         """Return the subject of the question for several jobs."""
         if not (count := self.count + reach.rows):
+            if reach.paged:
+                return f"{count_text(reach.paged, 'job')} that a large spawn has not enqueued yet"
             return f"the retries of {count_text(reach.dead, 'dead job')}"
         subject = f"{'more than ' if is_cut else ''}{count_text(count, 'job')}"
         if self._action.verb == "cancel" and reach.descendants:
@@ -667,13 +669,13 @@ def _build_reach_rows(reach: Reach) -> Iterator[Change]:
 
 
 def _describe_reach(reach: Reach, *, can_continue: bool) -> Iterator[str]:
-    if reach.descendants:
+    if reach.descendants > reach.paged:
         later = " You can continue those later." if can_continue and not reach.permanent else ""
         yield f"The jobs that they have started are stopped too.{later}"
     if reach.spared:
         yield (
-            "A job is spared if another caller has joined it through its unique key, or if a "
-            "durable function leaves it running. To stop such a job, cancel it by its ID."
+            "A job is spared if others may need it or its parent because of a unique key, or "
+            "if a durable function leaves it running. To stop such a job, cancel it by its ID."
         )
     if reach.dead:
         yield "Dead jobs stay dead, and only a forced retry runs them again."

@@ -47,6 +47,7 @@ from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
 from coord.workers.jobs.queries.waits import IndexedOutcome, SharedWaits, collect
 from coord.workers.jobs.states import State, parse_state
 lazy from coord.workers.jobs.operations import last_attempts, row_cancellation
+lazy from coord.workers.jobs.operations.counted_cancellation import warn_of_spared
 lazy from coord.workers.jobs.operations.tag_cancellation import TagCancellation
 lazy from coord.workers.recovery import retry
 
@@ -236,7 +237,6 @@ class JobStore:
             async for batch in batches:
                 yield [(numbers[index], outcome) for index, outcome in batch]
 
-    @recorded("job")
     async def cancel(
         self, job_id: JobId | str, reason: str = "", *, now: bool = False, by: str = ""
     ) -> State:
@@ -247,7 +247,8 @@ class JobStore:
         This also stops the jobs that the job has spawned, at any depth, even if it has succeeded.
         `continue_descendants` starts them again. Repeating the call stops only the work that was
         continued or retried since, and never the jobs that handle the cancellation. A job that
-        other callers need is spared, and so are the spawned jobs below a function with undos.
+        other callers need is spared, and so are the spawned jobs below a function with undos. A
+        logged warning counts the spared jobs among the first 2,000 descendants.
 
         Args:
             job_id: the job, or its outbox row. A row that still waits is never enqueued.
@@ -262,13 +263,32 @@ class JobStore:
         Raises:
             UnknownJob: the job does not exist, or its result has expired.
         """
+        found: builtins.list[JobStatus] = []
+        state = await self._cancel(job_id, reason, now=now, by=by, on_found=found.append)
+        if found and descendants.find_branch(found[-1]):
+            await warn_of_spared(self.job_space, found[-1], now=now)
+        return state
+
+    @recorded("job", "cancel")
+    async def _cancel(
+        self,
+        job_id: JobId | str,
+        reason: str = "",
+        *,
+        now: bool = False,
+        by: str = "",
+        on_found: Callable[[JobStatus], object] = lambda _: None,
+    ) -> State:
+        """Do `cancel` without its warning, for callers that report the counts themselves."""
         if not is_row_id(job_id):
             stored_id = parse_job_id(job_id)
         elif relayed_id := await row_cancellation.cancel_row(self.job_space, job_id, reason):
             stored_id = relayed_id
         else:
             return State.CANCELLED
-        return await cancellation.cancel(self.job_space, stored_id, reason, now, by)
+        return await cancellation.cancel(
+            self.job_space, stored_id, reason, now, by, on_found=on_found
+        )
 
     @recorded("job", "continue", is_rare=True)
     async def continue_descendants(

@@ -35,11 +35,11 @@ from coord.workers.jobs.families.index import (
     decode_fan_out,
     with_new_expiry,
 )
-from coord.workers.jobs.families.membership import is_run_key
+from coord.workers.jobs.families.membership import is_run_key, with_ancestors
 from coord.workers.jobs.job import rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
-from coord.workers.jobs.operations import fan_outs
+from coord.workers.jobs.operations import fan_out_tags, fan_outs
 from coord.workers.jobs.operations.fan_outs import PagedJob
 from coord.workers.jobs.operations.spawns import OWNERS_LEVEL, with_recorded_owners
 from coord.workers.jobs.operations.unsent_jobs import UnsentKeys
@@ -165,14 +165,18 @@ class _Release:
         remaining_jobs = fan_outs.decode_batch(batches[fan_out.batch])[fan_out.item :]
         if not (count := await self._count_fitting(remaining_jobs)):
             return False
-        new_jobs = [_prepare(paged, continued) for paged in remaining_jobs[:count]]
+        new_jobs = [_prepare(paged, fan_out, continued) for paged in remaining_jobs[:count]]
         new_jobs = [each for each in new_jobs if await self._unsent_keys.admits(each.job)]
+        omitted = count - len(new_jobs)
+        now_unix_ms = self._timer.now_unix_ms()
+        new_jobs, cancellation = await fan_out_tags.drop_cancelled(
+            self._tenure.job_space, self._family, fan_out, new_jobs
+        )
         levels = self._tenure.job_space.levels
         if any(each.job.unique for each in new_jobs) and await levels.is_reached(OWNERS_LEVEL):
             new_jobs = [*map(with_recorded_owners, new_jobs)]
-        now_unix_ms = self._timer.now_unix_ms()
-        omitted = count - len(new_jobs)
         new_jobs, extra_ops = self._add_to_stages(self._places, fan_out.group, new_jobs)
+        extra_ops += cancellation.ops
         if omitted:
             extra_ops.append(build_added_op(self._places, self._family, -omitted, now_unix_ms))
         queues = sorted({new_job.queue for new_job in new_jobs})
@@ -186,6 +190,7 @@ class _Release:
             ),
             unchanged_since(self._stops, revision),
             ops.missing(self._continuation),
+            *cancellation.compare,
             *(
                 ops.exists(key) if limit else ops.missing(key)
                 for key, limit in zip(limit_keys, limits, strict=True)
@@ -279,9 +284,11 @@ class _Release:
             raise NotLeader
 
 
-def _prepare(paged: PagedJob, continued: KeyValue | None) -> NewJob:
+def _prepare(paged: PagedJob, fan_out: FanOut, continued: KeyValue | None) -> NewJob:
     """Decode a job. After a continuation, it passes the old stop, and expires later."""
     new_job = paged.decode()
+    if fan_out.ancestors:  # which were decided after the pages were written
+        new_job = replace(new_job, job=with_ancestors(new_job.job, fan_out.ancestors))
     if continued is None:
         return new_job
     job = with_new_expiry(new_job.job, int(continued.value))

@@ -94,7 +94,7 @@ async def cancel(
         statuses = await find_to_cancel(store.job_space, set(ids))
 
     async def cancel_one(job_id: JobId) -> None:
-        _print_state(job_id, await store.cancel(job_id, reason, now=now), form)
+        _print_state(job_id, await store._cancel(job_id, reason, now=now), form)
 
     async def cancel_all() -> None:
         remaining_ids = dict.fromkeys(ids)
@@ -124,7 +124,7 @@ async def _cancel_tag(
     for job_id, state in result.items():
         _print_state(job_id, state, form)
     _announce_counts(result.descendants, result.spared, result.dead)
-    if not (result or result.dead):
+    if not (result or result.dead or result.descendants or result.spared):
         announce([f"No unfinished job has the tag {tag!r}."])
     announce(f"coord: {warning}" for warning in result.warnings)
 

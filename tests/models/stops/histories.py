@@ -124,6 +124,8 @@ class History:
     def _job_of(self, node):
         job = self.work if node.kind in ("plain", "failing") else self.function
         tags = [node.tag] if node.tag else []
+        if node.kind == "plain" and node.number % 3 == 2:  # a key that nobody else asks for
+            job = job.options(unique=Unique(key="{number}", policy="keep"))
         return job.options(tags=tags, delay=f"{node.delay_hours}h", result_ttl=node.result_ttl)
 
     def _call(self, node):

@@ -10,6 +10,7 @@ from coord.workers.jobs.operations.row_cancellation import CancelledRows
 from coord.workers.jobs.queries import descendants
 from coord.workers.steward import families
 from coord.workers.steward import tagged_parents as cleanup
+from coord.workers.worker.committing import settlement
 from coord.workers.worker.running.job_requests import CancelRequests
 from tests.models.stops.histories import History
 from tests.seeds import find_seed
@@ -53,6 +54,9 @@ BUGS = {
     "a keyed job never stops": (shared_spawns, "_read_agreement", AsyncMock(return_value=None)),
     "a parent that has only joined is not stopped": (
         descendants, "has_joined_unfinished", AsyncMock(return_value=False),
+    ),
+    "the jobs of a keyed job never stop": (
+        settlement, "find_unshared_ancestors", Mock(return_value=None),
     ),
     "spared jobs are not counted": (
         stop_reach.Descendants, "_is_stopped", AsyncMock(return_value=True),

@@ -419,7 +419,7 @@ async def cancel_job(request: Request, id: Id, body: CancelJob) -> CancelledJob:
     statuses: Sequence[JobStatus] = ()
     with suppress(UnknownJob):  # a row that still waits in its outbox has no descendants
         statuses = await find_to_cancel(job_space, [await resolved(job_space, id)])
-    cancel = partial(console.jobs.cancel, id, body.reason or f"by {console.user}")
+    cancel = partial(console.jobs._cancel, id, body.reason or f"by {console.user}")
     state, reach = await cancel_and_count(job_space, statuses, cancel)
     return CancelledJob(state.label, reach.descendants, reach.spared)
 

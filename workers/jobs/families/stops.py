@@ -6,11 +6,14 @@ that are in their queues. The index keeps a copy of each, from which it can be r
 
 A stop applies to the members that list its job as an ancestor, unless they were resumed after it.
 The jobs with which a durable function handles its cancellation list neither it nor its ancestors.
+The descendants of a job that other callers have joined pass the stops of the jobs above that one.
 Repeating a stop therefore affects only the work that a person has resumed since.
 """
 
+import sys
 from collections import defaultdict
 from collections.abc import Awaitable, Iterable, Iterator, Sequence, Set
+from functools import cache
 from itertools import batched
 
 import msgspec
@@ -34,7 +37,15 @@ from coord.workers.jobs.families.index import (
     job_id_in,
 )
 from coord.workers.jobs.families.membership import CHILDREN, is_run_key
-from coord.workers.jobs.fields.lineage import Ancestors, Branch, cleanup_of, ids_in, is_deep
+from coord.workers.jobs.fields.lineage import (
+    Ancestors,
+    Branch,
+    ids_in,
+    is_deep,
+    is_marked,
+    list_stoppers,
+    shared_job_in,
+)
 from coord.workers.jobs.job import JobId, decode_job, decode_outcome, enqueued_revision
 from coord.workers.jobs.keys import Places
 
@@ -70,8 +81,8 @@ async def stop_branches(space: Space, branches: Iterable[Branch], reason: str) -
 
 async def _stop_in_family(space: Space, family: str, lineages: Set[Ancestors], reason: str) -> bool:
     keys = FamilyKeys(space.places)
-    if () in lineages:  # the stop of the root applies to all other branches, except for cleanups
-        lineages = {(), *filter(cleanup_of, lineages)}
+    if () in lineages:  # the stop of the root applies to all other branches, unless they are marked
+        lineages = {(), *filter(is_marked, lineages)}
     prefixes = (
         keys.entries(family, "open"),
         keys.entries(family, "dead"),  # which remains if a role for some queues retries the job
@@ -103,16 +114,29 @@ async def _stop_distant_descendants(
 ) -> None:
     """Add stops for the descendants that are too deep to list a stopped member as an ancestor."""
     stopped = {*members}
-    first_revision = min(map(_revision_of, members))
-    verdicts: dict[str, bool] = {}
+    verdicts = defaultdict[str, dict[str, bool]](dict)
+
+    @cache
+    def select_members(shared_id: str) -> tuple[Set[str], int]:
+        """Return the members that are not above a shared job, and the revision of the oldest."""
+        floor = _revision_of(shared_id) if shared_id else 0
+        newer = {member for member in members if _revision_of(member) >= floor}
+        return newer, min(map(_revision_of, newer), default=sys.maxsize)
+
+    async def is_reached(ancestors: Ancestors) -> bool:
+        shared_id = shared_job_in(ancestors)
+        return await _descends_from(
+            space, ancestors, *select_members(shared_id), verdicts[shared_id]
+        )
+
     for _ in range(_PASSES_MAX):  # a fast chain may advance between a read and its stop
         parents = {
             ancestors[-1]
             for ancestors in await _read_unfinished_lineages(space, family)
             # The jobs that a running member starts do not list its oldest ancestor.
             if is_deep(ancestors)
-            and stopped.isdisjoint(ids_in(ancestors)[1:])
-            and await _descends_from(space, ancestors, members, first_revision, verdicts)
+            and stopped.isdisjoint({*ids_in(ancestors)[1:]} & {*list_stoppers(ancestors)})
+            and await is_reached(ancestors)
         }
         if not parents:
             return

@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 ANCESTORS_MAX = 8
 _CLEANUP = "!"
+_SHARED = "~"
 
 type Ancestors = tuple[str, ...]
 
@@ -13,7 +14,7 @@ class Lineage(NamedTuple):
 
     Attributes:
         ancestors: the nearest ANCESTORS_MAX jobs between the root and this job, oldest first.
-            If the job is part of a cleanup, they begin below its mark; see `begin_cleanup`.
+            Marks can come first, in this order: see `begin_cleanup` and `with_shared_parent`.
         since_unix_ms: when the oldest ancestor below the root was created.
         is_background: whether a scheduled run can succeed before this job has ended.
     """
@@ -57,8 +58,22 @@ def cleanup_of(ancestors: Ancestors) -> str:
 
 
 def ids_in(ancestors: Ancestors) -> Ancestors:
-    """Return some ancestors without the mark of a cleanup."""
-    return ancestors[1:] if cleanup_of(ancestors) else ancestors
+    """Return some ancestors without their marks."""
+    return ancestors[bool(cleanup_of(ancestors)) + bool(shared_job_in(ancestors)) :]
+
+
+def is_marked(ancestors: Ancestors) -> bool:
+    """Tell whether a member with these ancestors passes the stop of its whole family."""
+    return bool(ancestors) and ancestors[0].startswith((_CLEANUP, _SHARED))
+
+
+def list_stoppers(ancestors: Ancestors) -> Ancestors:
+    """Return the jobs whose stops apply to a member with these ancestors; "" is the root."""
+    if not is_marked(ancestors):
+        return ("", *ancestors)
+    ids = ids_in(ancestors)
+    shared_id = shared_job_in(ancestors)
+    return ids[ids.index(shared_id) :] if shared_id in ids else ids
 
 
 def is_deep(ancestors: Ancestors) -> bool:
@@ -68,5 +83,25 @@ def is_deep(ancestors: Ancestors) -> bool:
 
 def with_parent(ancestors: Ancestors, parent_id: str) -> Ancestors:
     """Return the ancestors of the jobs that a member starts, given its own."""
-    mark = ancestors[:1] if cleanup_of(ancestors) else ()
-    return mark + (*ids_in(ancestors), parent_id)[-ANCESTORS_MAX:]
+    ids = ids_in(ancestors)
+    return ancestors[: len(ancestors) - len(ids)] + (*ids, parent_id)[-ANCESTORS_MAX:]
+
+
+def with_shared_parent(ancestors: Ancestors, parent_id: str) -> Ancestors:
+    """Like `with_parent`, for a member that also works for other callers.
+
+    The mark spares its descendants, at any depth, from the stops of the jobs above it.
+    """
+    unshared = with_parent(without_shared_mark(ancestors), parent_id)
+    position = int(bool(cleanup_of(unshared)))
+    return (*unshared[:position], _SHARED + parent_id, *unshared[position:])
+
+
+def shared_job_in(ancestors: Ancestors) -> str:
+    """Return the nearest ancestor that also works for other callers; "" if there is none."""
+    return next((mark[1:] for mark in ancestors[:2] if mark.startswith(_SHARED)), "")
+
+
+def without_shared_mark(ancestors: Ancestors) -> Ancestors:
+    """Return some ancestors as if none of them worked for other callers."""
+    return tuple(each for each in ancestors if not each.startswith(_SHARED))

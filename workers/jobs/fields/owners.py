@@ -4,7 +4,7 @@ The entry is a list of fields separated by spaces: "[REVISION] [DIGEST] [owners=
 
 - The owners of a child are the durable functions that have enqueued or joined it, each named by the
   hash in the groups of its children. The children that version 0.7.0 has enqueued have none.
-- The owners of a job with `_has_owners` are SPAWNER, which stands for its own parent, and a
+- The owners of a spawned job with `_has_owners` are SPAWNER, which stands for its own parent, and a
   `Spawner` for each other parent that has spawned a duplicate; see `operations.shared_spawns`.
 
 Any other caller is recorded as ANYONE. Other jobs have no owners.
@@ -17,7 +17,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from coord.workers.jobs.fields.lineage import Ancestors, cleanup_of
+from coord.workers.jobs.fields.lineage import Ancestors, is_marked
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 
 ANYONE = "*"  # a caller that never gives the job up, such as a web request
@@ -67,7 +67,9 @@ def with_owners(entry: bytes, owners: Sequence[str]) -> bytes:
 
 def new_entry(digest: str, group: str, *, is_spawned: bool = False) -> bytes:
     """Build the unique key's entry for a new job; see `fillings` for the digest."""
-    owner = SPAWNER if is_spawned else owner_of(group)
+    owner = owner_of(group)
+    if owner == ANYONE and is_spawned:
+        owner = SPAWNER
     return digest.encode() if owner == ANYONE else with_owners(digest.encode(), [owner])
 
 
@@ -96,7 +98,7 @@ def _name_spawner(spawner: Spawner | None, owners: Sequence[str]) -> str:
         return ANYONE
     if len(owners) < _EXACT_OWNERS_MAX or spawner.encode() in owners:
         return spawner.encode()
-    if cleanup_of(spawner.ancestors):  # which the stop of its family does not reach
+    if is_marked(spawner.ancestors):  # which the stop of its family does not reach
         return ANYONE
     return Spawner(spawner.family, (), spawner.resumed_revision).encode()
 

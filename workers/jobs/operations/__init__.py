@@ -2,6 +2,7 @@
 
 enqueue, debounce, spawns  create jobs, or join one that waits
 fan_outs                   stores and enqueues spawned jobs that are too many for one transaction
+paged_jobs, fan_out_tags   read the jobs that a fan-out has left, and cancel those with a tag
 unsent_jobs                finds the recipients that a stopped run has missed
 bulk_enqueue, bulk_cancel  create and cancel many jobs in few transactions
 collisions                 whether a call really duplicates the job that holds its unique key

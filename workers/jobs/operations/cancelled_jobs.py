@@ -8,7 +8,8 @@ class CancelledJobs(dict[JobId, State]):
     """What `cancel` returns for each tagged job that had anything to stop, and further counts.
 
     Attributes:
-        descendants: how many of their unfinished descendants without the tag were stopped.
+        descendants: how many of their unfinished descendants without the tag were stopped. This
+            includes the tagged jobs that a large spawn had not enqueued yet, which have no ID.
         spared: how many jobs can still run, such as descendants that other callers have joined
             through a unique key.
         dead: how many dead jobs were excluded from retries.

@@ -31,9 +31,10 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
 from coord.workers.jobs.families.index import spawner_of
-from coord.workers.jobs.fields.fillings import clashes
+from coord.workers.jobs.fields.fillings import clashes, digest_in
 from coord.workers.jobs.fields.names import FLOW_GROUPS
-from coord.workers.jobs.job import Job, JobId, encode_job, rank
+from coord.workers.jobs.fields.owners import new_entry
+from coord.workers.jobs.job import Job, JobId, encode_job, enqueued_revision, rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import tag_index
 from coord.workers.jobs.lifecycle.indexes import indexes_of
@@ -55,7 +56,7 @@ class Policy(msgspec.Struct, frozen=True):
 
 
 def with_recorded_owners(new_job: NewJob) -> NewJob:
-    """Return a spawned job that stops with its last owner, if its policy allows that.
+    """Return a spawned job or a child that stops with its last owner, if its policy allows that.
 
     The space must have OWNERS_LEVEL.
     """
@@ -63,6 +64,15 @@ def with_recorded_owners(new_job: NewJob) -> NewJob:
     if not (job.unique and job._spawned_in) or new_job.when_taken.prefers_later:
         return new_job
     return replace(new_job, job=replace(job, _has_owners=True))
+
+
+def require_joined(places: Places, job_id: JobId, job: Job) -> list[Compare]:
+    """Return the conditions that another caller has joined an unfinished job with owners."""
+    key = places.unique(job.unique) + job_id.encode()
+    value = new_entry(digest_in(job.key_filling), job.group, is_spawned=True)
+    # A pending spawn and a job that has failed also have the revision of their own call.
+    own_call = b"%d " % enqueued_revision(job_id.item.encode())
+    return [ops.value(key, "!=", value), ops.value(key, "!=", own_call + value)]
 
 
 def build_spawn_ops(

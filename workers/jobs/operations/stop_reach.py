@@ -19,11 +19,12 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.families.index import EntryKind, FamilyKeys, Stops
 from coord.workers.jobs.families.members import iter_members, read_fan_outs
 from coord.workers.jobs.families.membership import CHILDREN, job_family
-from coord.workers.jobs.fields.lineage import Branch
+from coord.workers.jobs.fields.lineage import Ancestors, Branch, without_shared_mark
 from coord.workers.jobs.fields.owners import ANYONE, owners_in
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.operations.cancellation import find_branch_to_stop
+from coord.workers.jobs.operations.fan_out_tags import TaggedCount
 from coord.workers.jobs.operations.shared_spawns import is_spared
 from coord.workers.jobs.queries.descendants import find_branch
 from coord.workers.jobs.queries.status import JobStatus
@@ -41,6 +42,7 @@ class Reach(msgspec.Struct):
         spared: the jobs that it names, but that can still run.
         dead: the dead jobs that it excludes from retries.
         rows: the rows of an outbox that it cancels.
+        paged: how many of the descendants and spared jobs are tagged jobs of other fan-outs.
         is_partial: whether there may be more, because counting has ended early or was not allowed.
     """
 
@@ -49,6 +51,7 @@ class Reach(msgspec.Struct):
     spared: int = 0
     dead: int = 0
     rows: int = 0
+    paged: int = 0
     is_partial: bool = False
 
 
@@ -101,13 +104,27 @@ class Descendants:
                 revision = 0
         return Reach(is_partial=True)
 
+    def add_paged(self, reach: Reach, counts: Iterable[TaggedCount]) -> None:
+        """Add the tagged jobs that wait in fan-outs to the result of `count`, each only once."""
+        for family, fan_out, jobs, is_cancelled in counts:
+            reach.permanent += jobs if is_cancelled else 0
+            if fan_out.find_stop(self._keys, family, self._named):
+                continue
+            reach.paged += jobs
+            if self._is_named(family, fan_out.ancestors):
+                reach.spared -= jobs
+            if is_cancelled:
+                reach.descendants += jobs
+            else:
+                reach.spared += jobs
+
     async def find_dead(self) -> list[JobStatus]:
         """Return the dead descendants; none if the user's role may not see families."""
         return await self._find_now(("", CHILDREN), "dead")
 
     async def find_children_to_cancel(self) -> list[JobStatus]:
         """Return the unfinished children of durable functions, unless other callers need them."""
-        children = await self._find_now((CHILDREN,), "open")
+        children = [*filter(self._is_reached_by_tag, await self._find_now((CHILDREN,), "open"))]
         are_shared = await with_each(children, self._is_shared_child)
         return [child for child, shared in zip(children, are_shared, strict=True) if not shared]
 
@@ -163,8 +180,9 @@ class Descendants:
                     first_id = status.job.first_id or status.id
                     if not is_stopped:
                         spared_ids.append(first_id)
-                    elif mark and not self._by_tag and (ancestors := status.job._lineage.ancestors):
-                        children_by_parent[ancestors[-1]].append(first_id)
+                    elif mark and not self._is_reached_by_tag(status):
+                        for parent_id in status.job._lineage.ancestors[-1:]:
+                            children_by_parent[parent_id].append(first_id)
 
         for mark in ("", CHILDREN):
             families = await self._select_families(revision, mark, "open")
@@ -181,7 +199,7 @@ class Descendants:
         for fan_out in await read_fan_outs(self._job_space, family, revision):
             if fan_out.find_stop(self._keys, family, stops):
                 reach.descendants += fan_out.waiting
-            elif fan_out.find_stop(self._keys, family, self._named):
+            elif self._is_named(family, fan_out.ancestors):
                 reach.spared += fan_out.waiting
 
     async def _select_families(
@@ -208,8 +226,19 @@ class Descendants:
             yield [
                 JobStatus(*member)
                 for member in page
-                if self._keys.find_stop(self._named, family, member.job._lineage.ancestors, 0)
+                if self._is_named(family, member.job._lineage.ancestors)
             ]
+
+    def _is_named(self, family: str, ancestors: Ancestors) -> bool:
+        """Tell whether a member descends from a cancelled job, even through a shared one."""
+        return bool(self._keys.find_stop(self._named, family, without_shared_mark(ancestors), 0))
+
+    def _is_reached_by_tag(self, child: JobStatus) -> bool:
+        """Tell whether a tag names a child, and no job between them works for other callers."""
+        assert child.job is not None
+        family = child.job._spawned_in.removeprefix(CHILDREN)
+        ancestors = child.job._lineage.ancestors
+        return self._by_tag and bool(self._keys.find_stop(self._named, family, ancestors, 0))
 
     async def _find_stops(self) -> Stops:
         """Return the stops that the cancellation writes."""
@@ -230,7 +259,9 @@ class Descendants:
             return not await is_spared(self._job_space, status.id, job, stop, stops, revision)
         if await self._is_shared_child(status, revision):
             return False
-        return self._by_tag or (not self._now and await self._has_waiting_parent(status, revision))
+        if self._is_reached_by_tag(status):
+            return True
+        return not self._now and await self._has_waiting_parent(status, revision)
 
     async def _has_waiting_parent(self, child: JobStatus, revision: int) -> bool:
         """Tell whether a durable function still waits for a child, and would thus cancel it."""

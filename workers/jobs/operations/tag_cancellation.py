@@ -4,7 +4,8 @@ When the last page has returned, no selected job or descendant starts, unless it
 spared or a person brings it back. The steps, each of which can be repeated:
 
 1. Workers are asked to postpone the tag's jobs. That only delays them, so a crash loses nothing.
-2. The tag's rows in outboxes are cancelled. A row that a relay takes first is a job in step 4.
+2. The tag's rows in outboxes are cancelled, and so are its jobs that wait in fan-outs. Those that a
+   relay or the steward enqueues first are stored jobs in step 4.
 3. The descendants of the tagged jobs that are no longer stored are stopped.
 4. The stored jobs are cancelled, page by page; see `tag_selection`.
 5. Step 3 is repeated, because jobs have ended and results have expired meanwhile.
@@ -27,7 +28,7 @@ from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.families.stops import stop_branches
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.operations import cancellation
+from coord.workers.jobs.operations import cancellation, fan_out_tags
 from coord.workers.jobs.operations.cancelled_jobs import CancelledJobs
 from coord.workers.jobs.operations.dead_marks import mark_dead, needs_mark
 from coord.workers.jobs.operations.joint_cancellation import cancel_together
@@ -91,6 +92,9 @@ class TagCancellation:
         warning = ""
         if self.is_whole:
             reach.rows, warning = await preview_tagged_rows(self._job_space, selection.tag)
+            descendants.add_paged(
+                reach, await fan_out_tags.count_tagged(self._job_space, selection.tag)
+            )
         return TagPreview(await selection.keep_unfinished(statuses), is_cut, reach, warning)
 
     async def cancel_all(self, reason: str, by: str = "") -> CancelledJobs:
@@ -124,7 +128,8 @@ class TagCancellation:
                 rows = await cancel_tagged_rows(self._job_space, self.selection.tag, reason)
                 result.update(dict.fromkeys(rows.ids, State.CANCELLED))
                 result.warnings += filter(None, [rows.warning])
-                await self._postpone()  # also the jobs that were relayed meanwhile
+                await fan_out_tags.cancel_tag(self._job_space, self.selection.tag)
+                await self._postpone()  # also the jobs that were enqueued meanwhile
             after = first_cursor((await self._job_space.client.txn()).revision)
             await self._stop_forgotten_parents(result, reason)
         page = await self.selection.find_page(limit, after)
@@ -168,6 +173,9 @@ class TagCancellation:
         dead = await _find_unmarked_dead(statuses, descendants)
         result.dead = await mark_dead(self._job_space, dead)
         reach = await descendants.count(selection.includes, start_revision)
+        if self.is_whole:
+            paged = await fan_out_tags.count_tagged(self._job_space, selection.tag, start_revision)
+            descendants.add_paged(reach, paged)
         result.descendants = reach.descendants
         result.spared = reach.spared + len(selection.spared_ids) + len(dead) - result.dead
         if unmarked_count := len(dead) - result.dead:

@@ -8,7 +8,6 @@ The steward first waits until no job of the first run can start, so only one run
 recipient. When the correction has succeeded, the jobs that it has replaced leave the first run.
 """
 
-import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 
@@ -18,10 +17,10 @@ from coord.protocol.requests import SortOrder
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.waits import first_of, until_changed
-from coord.workers.jobs.families.index import FamilyKeys, FanOut, decode_fan_out, job_id_in
+from coord.workers.jobs.families.index import FamilyKeys, decode_fan_out, job_id_in
 from coord.workers.jobs.job import Job, decode_job
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.operations.fan_outs import decode_batch, decode_page
+from coord.workers.jobs.operations.paged_jobs import iter_paged_jobs
 from coord.workers.jobs.operations.purge import find_readable
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.run_info import run_of
@@ -46,7 +45,7 @@ async def iter_unsent_jobs(job_space: JobSpace, family: str) -> AsyncGenerator[J
     for kv in (await client.get(keys.fan_outs(family), prefix=True)).kvs:
         fan_out = decode_fan_out(kv.value)
         unsent_keys = UnsentKeys(job_space)  # the pages of a correction have all recipients
-        async for job in _iter_paged_jobs(job_space, fan_out):
+        async for job in iter_paged_jobs(job_space, fan_out):
             if await unsent_keys.admits(job):
                 yield job
 
@@ -98,25 +97,10 @@ async def _wait_until_idle(job_space: JobSpace, family: str) -> None:
         )
     # A correction may have been stopped while it was waiting here itself.
     for kv in fan_outs.kvs:
-        async with aclosing(_iter_paged_jobs(job_space, decode_fan_out(kv.value))) as jobs:
+        async with aclosing(iter_paged_jobs(job_space, decode_fan_out(kv.value))) as jobs:
             job = await anext(jobs, None)
         if job and (earlier := _corrected_family(job)):
             await _wait_until_idle(job_space, earlier)
-
-
-async def _iter_paged_jobs(job_space: JobSpace, fan_out: FanOut) -> AsyncGenerator[Job]:
-    """Yield the jobs of a fan-out that are not enqueued yet."""
-    prefix = FamilyKeys(job_space.places).pages(fan_out.parent, fan_out.token)
-    first_batch = fan_out.batch
-    first_item = fan_out.item
-    for number in range(fan_out.page, fan_out.pages):
-        for kv in (await job_space.client.get(prefix + b"%04d" % number)).kvs:
-            for batch in decode_page(kv.value)[first_batch:]:
-                for paged in decode_batch(batch)[first_item:]:
-                    yield paged.decode().job
-                first_item = 0
-                await asyncio.sleep(0)  # a whole page would delay the renewal of leases
-        first_batch = 0
 
 
 class UnsentKeys:

@@ -6,19 +6,21 @@ from functools import partial
 from itertools import compress
 
 from coord.errors import Refused
+from coord.protocol.model import KeyValue
 from coord.recipes.progress import Progress
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.families.counts import RunProgress, count_family, count_groups
 from coord.workers.jobs.families.index import Added, FamilyKeys, ResumeKind
 from coord.workers.jobs.families.members import has_joined_unfinished
-from coord.workers.jobs.families.membership import branch_of, root_of
+from coord.workers.jobs.families.membership import branch_of, job_family, root_of
 from coord.workers.jobs.families.stops import count_resumable
 from coord.workers.jobs.fields.lineage import Branch
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.states import State
 
 
 def find_branch(status: JobStatus) -> Branch | None:
@@ -26,6 +28,12 @@ def find_branch(status: JobStatus) -> Branch | None:
     if status.job is not None and status.job.is_durable:
         return branch_of(status.id, status.job)
     return status.ending._branch if status.ending else None
+
+
+def as_forgotten_root(job_id: JobId) -> JobStatus:
+    """Return a status for a job that is not stored, but may have left a family."""
+    outcome = JobOutcome(State.DONE, "", _branch=Branch(job_family(job_id)))
+    return JobStatus(job_id, State.DONE, KeyValue(b"", b"", 0, 0, 0), ending=outcome)
 
 
 async def count_descendants(job_space: JobSpace, status: JobStatus) -> RunProgress | None:

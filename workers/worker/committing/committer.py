@@ -281,7 +281,7 @@ class Committer:
                 await self._write_draft_pages(entry, prefix, pages)
             is_contested = _mark_contested_keys(entry, unique_keys)
             step = await self._build_entry_txn(entry, now_unix_ms)
-            size += size_bytes(step) + spawned_bytes(entry.decision)
+            size += size_bytes(step) + spawned_bytes(entry.held.job, entry.decision)
             # Only the next transaction can see which keys a later stage has got by this one.
             if (steps or rows) and (
                 size > BATCH_BYTES_MAX or (is_contested and entry.held.job.feeds)

@@ -184,7 +184,7 @@ def test_cancelling_one_of_two_mailings_with_shared_keys_leaves_the_other_comple
         kit.run()
         cancelled.cancel()
         kit.advance(minutes=2)
-        assert str(other.descendants()) == "3 of 3 done"
+        assert str(other.descendants()) == ("4 of 4 done" if is_indirect else "3 of 3 done")
         assert sent == Counter([1, 2, 3])
 
 
