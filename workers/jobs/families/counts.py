@@ -1,4 +1,4 @@
-"""Counts the members of a family. The cluster counts the keys of the index, so no job is read."""
+"""Counts the members of a family. The cluster counts the keys of the index, and reads few jobs."""
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -13,7 +13,7 @@ from coord.client import ops
 from coord.durations import span_text
 from coord.protocol.requests import Range, RangeReply
 from coord.recipes.parts.interfaces import only
-from coord.recipes.parts.paging import Pages, ask, read_each, read_keys
+from coord.recipes.parts.paging import ask, read_each
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.families.index import (
@@ -22,17 +22,20 @@ from coord.workers.jobs.families.index import (
     FamilyKeys,
     Pace,
     decode_fan_out,
-    job_id_in,
 )
 from coord.workers.jobs.families.membership import CHILDREN
+from coord.workers.jobs.families.open_members import (
+    Delays,
+    QueueMembers,
+    read_by_queue,
+    read_delays,
+)
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import JobOutcome, encode_outcome
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 
 GROUPS_MAX = 100  # each costs a request; a function has one for its body and one for each loop
-QUEUES_MAX = 20  # in which running jobs are looked for; each costs up to three requests
-PAGE_KEYS = 5_000
 _FAILURES = [
     encode_outcome(JobOutcome(state, "")).partition(b",")[0]  # the state comes first
     for state in (State.DEAD, State.EXPIRED, State.CANCELLED)
@@ -89,7 +92,7 @@ class RunProgress:
 
     @property
     def time_left(self) -> timedelta | None:
-        """How long the waiting jobs take at the pace so far; None if that is unknown."""
+        """How long the waiting jobs take, from their delays and their pace; None if unknown."""
         return None if self.left_ms is None else timedelta(milliseconds=self.left_ms)
 
     @property
@@ -164,9 +167,14 @@ async def count_family(
         pace = msgspec.json.decode(pace_kv.value, type=Pace)
     else:
         pace = Pace(total, min(addition.unix_ms for addition in additions))
-    # The pace so far does not show when a failing job will succeed.
-    has_pace = keys.stop(family) not in stops and counts["retrying"] < waiting
     open_prefixes = [keys.entries(name, "open") for name in names if counts["open"]]
+    queues = await read_by_queue(space.client, space.places, open_prefixes)
+    left_ms = None
+    # The pace so far does not show when a failing job will succeed.
+    if keys.stop(family) not in stops and counts["retrying"] < waiting:
+        now_unix_ms = space.timer.now_unix_ms()
+        delays = await read_delays(space.client, queues, names, now_unix_ms)
+        left_ms = _estimate_left_ms(pace, waiting, delays, now_unix_ms)
     return RunProgress(
         total=total,
         waiting=waiting,
@@ -176,8 +184,8 @@ async def count_family(
         cancelled=counts["cancelled"],
         retrying=counts["retrying"],
         error=errors[0].decode(errors="replace") if errors else "",
-        left_ms=_estimate_left_ms(pace, waiting, space.timer.now_unix_ms()) if has_pace else None,
-        running=min(await _count_running(space, open_prefixes), waiting),
+        left_ms=left_ms,
+        running=min(_count_running(queues), waiting),
         interrupted=interrupted,
     )
 
@@ -191,36 +199,22 @@ def _build_index_reads(keys: FamilyKeys, family: str) -> list[Range]:
     ]
 
 
-def _estimate_left_ms(pace: Pace, waiting: int, now_unix_ms: int) -> int | None:
+def _estimate_left_ms(pace: Pace, waiting: int, delays: Delays, now_unix_ms: int) -> int | None:
+    """Return the time until the last delay ends, or until the other jobs have ended if longer."""
+    if delays.awaits_signal:
+        return None
+    estimates = [delays.last_due_unix_ms - now_unix_ms] if delays.last_due_unix_ms else []
     ended = pace.waiting - waiting
-    if waiting > 0 and ended > 0 and now_unix_ms > pace.unix_ms:
-        return (now_unix_ms - pace.unix_ms) * waiting // ended
-    return None
+    runnable = waiting - delays.jobs
+    # The time in which the jobs were delayed says nothing about their speed.
+    elapsed_ms = now_unix_ms - max(pace.unix_ms, delays.ended_unix_ms)
+    if runnable > 0 and ended > 0 and elapsed_ms > 0:
+        estimates.append(elapsed_ms * runnable // ended)
+    return max(estimates, default=None)
 
 
-async def _count_running(space: Space, prefixes: Iterable[bytes]) -> int:
-    """Count the held jobs whose ID follows one of the prefixes.
-
-    This reads the held jobs of their queues, which are few, and not the entries, which may be many.
-    """
-    running = 0
-    for prefix in prefixes:
-        start = prefix
-        for _ in range(QUEUES_MAX):
-            end = ops.prefix_end(prefix)
-            entry = only(
-                await ask(space.client, ops.get(start, range_end=end, limit=1, keys_only=True))
-            )
-            if entry is None:
-                break
-            queue = job_id_in(entry).queue
-            stem = prefix + f"{queue}:".encode()
-            held_prefix = space.places.queue(queue).held
-            async for page in Pages(space.client, held_prefix, limit=PAGE_KEYS, keys_only=True):
-                keys = [stem + kv.key.rpartition(b"/")[2] for kv in page.kvs]
-                running += sum(map(bool, await read_keys(space.client, keys)))
-            start = ops.prefix_end(stem)
-    return running
+def _count_running(queues: Iterable[QueueMembers]) -> int:
+    return sum(len(members.held) for members in queues)
 
 
 async def count_groups(space: Space, prefix: bytes) -> RunProgress | None:
@@ -266,5 +260,7 @@ async def count_groups(space: Space, prefix: bytes) -> RunProgress | None:
         retrying=0,
         error="",
         left_ms=None,
-        running=min(await _count_running(space, open_prefixes), waiting),
+        running=min(
+            _count_running(await read_by_queue(space.client, places, open_prefixes)), waiting
+        ),
     )
