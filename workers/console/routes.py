@@ -39,6 +39,7 @@ from coord.workers.console.api import (
     settings,
     sheets,
     signal_waits,
+    spawned_jobs,
     stages,
     statistics,
     workers,
@@ -52,7 +53,7 @@ _RESOURCES = (
     enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, schedule_actions, runs,
     calendar, gates, queues, celery, workers, statistics, overview, activity, live, coordination,
     session, sheets, problems, builds, settings, readiness, signal_waits, bulk_actions,
-    services, item_queues, partitions, progress, sections,
+    services, item_queues, partitions, progress, sections, spawned_jobs,
 )  # fmt: skip
 
 

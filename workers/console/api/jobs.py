@@ -28,6 +28,7 @@ from coord.workers.actions.jobs import (
 from coord.workers.actions.plan import Change, Plan
 from coord.workers.child_protocol import SNOOZE_LOG_CHARS_MAX
 from coord.workers.console.api.flows import read_journal_json
+from coord.workers.console.api.job_parents import ParentJob, read_parent
 from coord.workers.console.api.job_results import Id, JobState
 from coord.workers.console.api.tag_cancellation import prepare_cancellation, select_by_tag
 from coord.workers.console.console import Console, console_of
@@ -66,7 +67,12 @@ from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.operations.purge import CHUNK_JOBS, must_end_newest_first
 from coord.workers.jobs.operations.tag_cancellation import TagCancellation
 from coord.workers.jobs.operations.tag_selection import is_cursor
-from coord.workers.jobs.queries.descendants import as_report, count_spawned, has_work_to_stop
+from coord.workers.jobs.queries.descendants import (
+    as_report,
+    count_spawned,
+    find_branch,
+    has_work_to_stop,
+)
 from coord.workers.jobs.queries.error_details import is_waiting_for_retry, message_of
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.lookup import find, find_all, find_surely
@@ -152,6 +158,9 @@ class JobDetails(JobDescription):
     descendants: RunProgress | None
     spawned: RunProgress | None
     """The same counts without the children of durable functions: those that can be continued."""
+    parent: ParentJob | None
+    parent_role: Literal["root", "member"] | None
+    """Set if it has started jobs. The list of a root has kinds; see `/jobs/{id}/spawned`."""
     last_progress: JsonObject | None
     started_unix_ms: int
     progressed_unix_ms: int
@@ -262,10 +271,10 @@ async def list_jobs(
     reading = wanted.reading or msgspec.UNSET
     if order:
         newest_page = await _search_newest_first(console, wanted, limit, after)
-        rows = await _build_rows(console, Page(newest_page.jobs, newest_page.after))
+        rows = await build_rows(console, Page(newest_page.jobs, newest_page.after))
         return JobPage(rows, newest_page.after, newest_page.searched, newest_page.left, reading)
     page = await _search(console, wanted, frozenset(State), limit, after)
-    return JobPage(await _build_rows(console, page), page.after, reading=reading)
+    return JobPage(await build_rows(console, page), page.after, reading=reading)
 
 
 @operation("GET /bulk/jobs/count", query=Match)
@@ -337,6 +346,8 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
         "progress": None if progress == as_report(counts) else as_json(progress),
         "descendants": counts,
         "spawned": spawned,
+        "parent": await read_parent(console.jobs.job_space, status),
+        "parent_role": _find_parent_role(status, counts),
         "last_progress": _describe_last_progress(status),
         "started_unix_ms": running_job.started_unix_ms if running_job else 0,
         "progressed_unix_ms": running_job.progressed_unix_ms if running_job else 0,
@@ -356,6 +367,18 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
         "schedule": await read_schedule_of_job(console.schedules, status, details["tags"]),
         "can": can,
     }
+
+
+def _find_parent_role(
+    status: JobStatus, counts: RunProgress | None
+) -> Literal["root", "member"] | None:
+    if (branch := find_branch(status)) is None:
+        return None
+    if not branch.ancestors:
+        return "root" if counts else None
+    # A durable function has a branch even if it has started nothing. Its journal has its children.
+    has_spawned = status.ending is not None and not status.ending.journal
+    return "member" if counts or has_spawned else None
 
 
 def show_attempts(status: JobStatus) -> list[ShownAttempt]:
@@ -710,7 +733,7 @@ async def _search(
     )
 
 
-async def _build_rows(console: Console, page: Page) -> list[ListedJob]:
+async def build_rows(console: Console, page: Page) -> list[ListedJob]:
     """Convert a page of jobs to list rows, and flag the suspended durable functions."""
     jobs = await _load_full_statuses(console, page)
     places = console.jobs.places

@@ -23,6 +23,7 @@ import { planButton } from "./plan_dialog.js";
 import { resumeButton } from "./queues.js";
 import { unsentLink } from "./schedule_parts.js";
 import { remedyButtons, resumeButtons, runProgress } from "./run_progress.js";
+import { loadSpawned, spawnedList } from "./spawned_jobs.js";
 import { startDraft, startForm } from "./start_form.js";
 import { journal } from "./journal.js";
 
@@ -30,6 +31,9 @@ const LABELS = { retry: "Retry", cancel: "Cancel", delete: "Delete", wake: "Run 
 /** Each tag leads to the jobs that have it. */
 const tagLinks = (tags) =>
   tags.length > 0 && tags.map((tag, at) => [at ? ", " : "", link(`/jobs?${new URLSearchParams({ tag })}`, tag)]);
+
+/** A parent without a name has no page: it is no longer stored, or the user may not read it. */
+const parentLink = ({ id, name }) => (name ? link(`/jobs/${id}`, name) : h("code", null, id));
 
 const SCHEDULE_TAG = "schedule:";
 const NEVER_UNIX_MS = Date.UTC(9999, 0);
@@ -39,11 +43,14 @@ let log = null; // {id, attempt, text, isCut, problem, nextAt}
 export const topic = "all"; // its start and its progress are among the keys of its worker
 export const title = ({ name }) => `Job ${name}`;
 
-export async function load({ name, query }) {
+export async function load({ name, query }, show) {
   const job = await get(`/api/v1/jobs/${encodeURIComponent(name)}/details?full=${query.has("full")}`);
   const args = (job.job ?? job.ending)?.args;
   const start = args && (await startDraft({ name: job.name, args, queue: job.queue, like: job.id }));
-  return { ...job, start, hasSamples: job.state === "held" }; // for its log
+  const data = { ...job, start, hasSamples: job.state === "held" }; // for its log
+  const list = await loadSpawned(job, query, (soFar) => show({ ...data, list: soFar }));
+  // A long search is not repeated for each change in the cluster.
+  return { ...data, list, isSettled: Boolean(list?.isSlow) };
 }
 
 /** @param {Loaded<typeof load>} job */
@@ -90,6 +97,7 @@ export function view(job, { query }, { refresh, go, draw }) {
         job.pipeline &&
           link(`/pipelines/${job.pipeline.id}?${new URLSearchParams({ stage: job.stage, job: job.id })}`, job.stage),
       ],
+      ["Started by", job.parent && parentLink(job.parent)],
       ["Enqueued", absoluteTime(job.created_unix_ms)],
       ["Last progress", progressText(job.last_progress)],
       ["Reason for cancelling", isCancelled && ending?.cause],
@@ -106,11 +114,12 @@ export function view(job, { query }, { refresh, go, draw }) {
         )
       : blank(),
     blockedWork(job) ?? blank(),
-    job.descendants
+    job.descendants || job.list
       ? section(
           "Jobs that it has started",
-          h("p", null, runProgress(job.descendants)),
+          job.descendants && h("p", null, runProgress(job.descendants)),
           job.spawned && h("p", null, continueButtons(job, refresh)),
+          job.list && spawnedList(job, job.list),
         )
       : blank(),
     job.state === "later" && job.journal?.waits.length ? blank() : (currentState(job) ?? blank()),

@@ -44,6 +44,24 @@ class Branch(NamedTuple):
     holds_run: bool = False
 
 
+class Parent(NamedTuple):
+    """Which job has started a member of a family.
+
+    Attributes:
+        family: the name of the family.
+        member: the ID of that job; "" if it is the root.
+    """
+
+    family: str
+    member: str = ""
+
+
+def parent_in(family: str, lineage: Lineage) -> Parent | None:
+    """Return the parent of a job with these fields; None if it is in no family."""
+    member = lineage.ancestors[-1].removeprefix(_CLEANUP) if lineage.ancestors else ""
+    return Parent(family, member) if family else None
+
+
 def begin_cleanup(function_id: str) -> Ancestors:
     """Return the ancestors of a job that a durable function starts to handle its cancellation.
 

@@ -155,6 +155,7 @@ async def search_newest(
     after: str = "",
     may_match: Callable[[KeyValue], bool] = lambda kv: True,
     tag: str = "",
+    since: str = "",
 ) -> SearchPage:
     """Return up to `limit` matching jobs; fewer, or none, after looking at SCANNED_MAX.
 
@@ -167,6 +168,7 @@ async def search_newest(
         after: `after` of the previous call.
         may_match: a quick test of a stored job, which saves decoding it.
         tag: only jobs with this tag match; "" for any.
+        since: the `sequence_of` a job that no match is older than, which shortens the search.
 
     Raises:
         Misuse: `after` is not from a call, or the name of a queue is invalid.
@@ -185,7 +187,7 @@ async def search_newest(
             ranges: list[_Range] = []
             remaining_count = 0
             for queue in queues:
-                scan = _QueueScan(job_space, queue, frozenset(states), revision)
+                scan = _QueueScan(job_space, queue, frozenset(states), revision, since.encode())
                 queue_ranges, count = await scan.find_cheapest(before, tag, indexed_since)
                 ranges += queue_ranges
                 remaining_count += count
@@ -257,6 +259,7 @@ class _QueueScan:
     queue: str
     states: frozenset[State]
     revision: int
+    since: bytes
 
     async def find_cheapest(
         self, before: bytes, tag: str, indexed_since: bytes
@@ -293,7 +296,10 @@ class _QueueScan:
             else:
                 starts = _list_rank_prefixes(place)
                 candidates += [
-                    _Range(self.queue, states, place, start, start + before) for start in starts
+                    _Range(
+                        self.queue, states, place, start + min(self.since, before), start + before
+                    )
+                    for start in starts
                 ]
         ranges, count = await self._select_with_keys(candidates)
         return held_ranges + ranges, count + sum(len(held.kvs) for held in held_ranges)
