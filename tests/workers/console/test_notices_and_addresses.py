@@ -43,10 +43,23 @@ def test_notices_of_another_browser_stay_above_the_page_and_count_skipped_jobs(s
 def test_a_wrong_address_is_explained(served, page):
     for path, text in {
         "/jobs/100%": "100%",
+        "/queues/nope": "No queue with this name",
         "/functions/nope": "No worker knows a function with this name",
     }.items():
         page.open(served.address + path)
         page.wait_for("main p", text)
+
+
+def test_the_count_of_ended_jobs_leads_to_all_of_them(served, page):
+    async def cancel_one(jobs):
+        await jobs.cancel(await jobs.enqueue("mail", Job("send")))
+
+    served.do(cancel_one)
+    page.open(f"{served.address}/queues/mail")
+    page.click(".facts a", "1")
+    page.wait_for("td", "cancelled")
+    assert page.shows(".tabs a[aria-current]", "Ended")
+    assert page.shows(".tabs a[href*=retrying] .count", "0")
 
 
 def test_unscheduled_runs_of_a_pipeline_have_different_titles(served, page):

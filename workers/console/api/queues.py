@@ -10,6 +10,7 @@ from coord.workers.actions.plan import Plan
 from coord.workers.actions.queues import plan_pause, plan_resume
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import JsonObject, operation
+from coord.workers.jobs.queries.error_groups import count_retrying
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.json_form import as_json
 from coord.workers.limits.rule import Limit, check_rule_name
@@ -32,10 +33,15 @@ class QueueRow(msgspec.Struct):
 
 
 class QueueList(msgspec.Struct):
-    """Some queues, and the number of all that match."""
+    """Some queues, and the number of all that match.
+
+    `retrying` has the number of jobs that wait for their next attempt, for each of these queues. It
+    is null if the user's role cannot count them.
+    """
 
     queues: list[QueueRow]
     count: int
+    retrying: dict[str, int] | None
 
 
 class ChangedQueue(msgspec.Struct):
@@ -104,7 +110,10 @@ async def list_queues(request: Request, search: str = "") -> QueueList:
     search_text = search.strip().casefold()
     views = [view for view in (await read_queues(jobs))[0] if search_text in view.name.casefold()]
     workers = await read_live_workers(jobs.client, jobs.places)
-    return QueueList([_describe_queue(view, workers) for view in worst_queues(views)], len(views))
+    rows = [_describe_queue(view, workers) for view in worst_queues(views)]
+    counts = await count_retrying(jobs.job_space)
+    retrying = None if counts is None else {row.name: counts[row.name] for row in rows}
+    return QueueList(rows, len(views), retrying)
 
 
 @operation("GET /queues/{name}")

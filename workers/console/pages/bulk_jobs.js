@@ -4,7 +4,9 @@ import { notify } from "./components.js";
 import { formatNumber, plural } from "./format.js";
 
 export const COUNTED = ["held", "ready", "later", "parked", "dead"];
-export const STATES = [...COUNTED, "done", "cancelled", "expired"];
+/** A queue has only one count for these states, which it calls `done`. */
+export const ENDED = ["done", "cancelled", "expired"];
+export const STATES = [...COUNTED, ...ENDED];
 export const ACTIONS = {
   retry: ["dead"],
   cancel: ["held", "ready", "later", "parked"],

@@ -1,10 +1,9 @@
 // Searches jobs by the query in the URL, and changes one, several or all of them.
 
 import { get, isAllowed } from "./api.js";
-import { ACTIONS, COUNTED, searchReport, STATES, verbOf } from "./bulk_jobs.js";
+import { ACTIONS, COUNTED, ENDED, searchReport, verbOf } from "./bulk_jobs.js";
 import { h } from "./dom.js";
 import {
-  badge,
   dangerClass,
   isSecondClick,
   keepFocus,
@@ -12,13 +11,13 @@ import {
   link,
   notify,
   pageHeader,
-  pill,
   relativeTime,
   stateLabel,
   table,
   tabs,
 } from "./components.js";
-import { formatNumber, formatRelative, formatShortDuration, plural } from "./format.js";
+import { formatNumber, formatShortDuration, plural } from "./format.js";
+import { describeJob, jobBadge } from "./job_rows.js";
 import { apiQuery, filterRows, matchOf } from "./job_search.js";
 import { confirmPlan, planButton } from "./plan_dialog.js";
 import { savedFilters } from "./saved_filters.js";
@@ -54,11 +53,11 @@ export const enter = () => {
 export async function load({ query }, show) {
   const wanted = apiQuery(query);
   wanted.set("order", "newest");
-  let [found, { queues, count }] = await Promise.all([get(`/api/v1/jobs?${wanted}`), get("/api/v1/queues")]);
+  let [found, { queues, count, retrying }] = await Promise.all([get(`/api/v1/jobs?${wanted}`), get("/api/v1/queues")]);
   const all = found.left + found.searched;
   let isSettled = false;
   while (found.after && found.jobs.length < PAGE_JOBS) {
-    if (!show({ ...found, queues, searching: { all, left: found.left }, isSettled: true })) break;
+    if (!show({ ...found, queues, retrying, searching: { all, left: found.left }, isSettled: true })) break;
     wanted.set("after", found.after);
     wanted.set("limit", String(PAGE_JOBS - found.jobs.length));
     const more = await get(`/api/v1/jobs?${wanted}`);
@@ -66,7 +65,7 @@ export async function load({ query }, show) {
     isSettled = true;
   }
   if (!document.activeElement.matches("main input")) isTyping = false;
-  return { ...found, queues, isSettled, hasAllQueues: queues.length === count };
+  return { ...found, queues, retrying, isSettled, hasAllQueues: queues.length === count };
 }
 
 /** @param {Loaded<typeof load> & {searching?: {all: number, left: number}}} data */
@@ -142,24 +141,31 @@ function nothingFound(query) {
 }
 
 /** A tab for each state, with its number of jobs if the queues know it. */
-function stateTabs({ queues, hasAllQueues }, query) {
+function stateTabs({ queues, retrying, hasAllQueues }, query) {
   const chosen = queues.filter(({ name }) => !query.get("queue") || query.getAll("queue").includes(name));
   const isCounted = hasAllQueues && [...query.keys()].every((name) => ["queue", ...TAB_PARAMETERS].includes(name));
-  // The count of a queue's `done` jobs includes the cancelled and expired ones.
-  const countOf = (states) =>
-    chosen.flatMap(({ counts }) => states.map((state) => counts[state])).reduce((a, b) => a + b, 0);
-  const tab = (state) => {
-    const others = [...query].filter(([name]) => !TAB_PARAMETERS.includes(name));
-    const filter = state === "retrying" ? ["retrying", "true"] : ["state", state];
-    return {
-      title: stateLabel(state) || "all",
-      path: `/jobs?${new URLSearchParams(state ? [...others, filter] : others)}`,
-      isCurrent: (query.has("retrying") ? "retrying" : (query.get("state") ?? "")) === state,
-      count: isCounted && (!state || COUNTED.includes(state)) ? countOf(state ? [state] : [...COUNTED, "done"]) : null,
-    };
-  };
-  return tabs("States", ["", ...STATES.toSpliced(STATES.indexOf("dead"), 0, "retrying")].map(tab));
+  const others = [...query].filter(([name]) => !TAB_PARAMETERS.includes(name));
+  const current = query.has("retrying") ? "true" : query.getAll("state").join();
+  const tab = (title, filters, countIn) => ({
+    title,
+    path: `/jobs?${new URLSearchParams([...others, ...filters])}`,
+    isCurrent: filters.map(([, value]) => value).join() === current,
+    count: isCounted && countIn ? sum(chosen.map(countIn)) : null,
+  });
+  const stateTab = (state) =>
+    tab(stateLabel(state), [["state", state]], COUNTED.includes(state) && (({ counts }) => counts[state]));
+  const endedFilters = ENDED.map((state) => ["state", state]);
+  return tabs("States", [
+    tab("all", [], ({ counts }) => sum(Object.values(counts))),
+    ...COUNTED.filter((state) => state !== "dead").map(stateTab),
+    tab("retrying", [["retrying", "true"]], retrying && (({ name }) => retrying[name])),
+    stateTab("dead"),
+    tab("ended", endedFilters, ({ counts }) => counts.done),
+    ...ENDED.map(stateTab),
+  ]);
 }
+
+const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
 
 const progress = ({ all, left }) =>
   h(
@@ -316,34 +322,6 @@ function actionBar(data, query, states, tools) {
   );
 }
 
-const stateOf = (job) =>
-  job.is_suspended ? "suspended" : job.is_retrying ? "retrying" : job.signals.length ? "waiting" : job.state;
-
-/** What a job is doing, or its last error. */
-function remarkOf(job) {
-  if (job.cancel_reason !== undefined) return `cancellation requested: ${job.cancel_reason}`;
-  if (job.state === "held") return `on ${job.worker}`;
-  if (job.is_retrying)
-    return `${job.why}${job.due_unix_ms ? ` (next attempt ${formatRelative(job.due_unix_ms)})` : ""}`;
-  if (job.signals.length) return `waiting for signal ${job.signals.join(" or ")}`;
-  if (job.due_unix_ms && !job.is_suspended) return `due ${formatRelative(job.due_unix_ms)}`;
-  return job.why;
-}
-
-/** A job on one line. What does not fit is in the tooltips, and on its page. */
-function describe(job) {
-  const tags = job.tags.filter((tag) => !tag.startsWith("due:")).map((tag) => [" ", pill(tag)]);
-  const remark = remarkOf(job);
-  return h(
-    "div",
-    null,
-    link(`/jobs/${job.id}`, job.name || "(unknown function)"),
-    h("small", { title: job.args }, h("bdi", null, job.args), tags),
-    remark &&
-      h("small", { class: job.state === "dead" || job.is_retrying ? "remark bad" : "remark", title: remark }, remark),
-  );
-}
-
 /** @param {Loaded<typeof load>["jobs"]} jobs */
 function list(jobs, { draw, refresh }) {
   const checkbox = (job) =>
@@ -371,8 +349,8 @@ function list(jobs, { draw, refresh }) {
     `${plural(jobs.length, "job")} shown`,
     [
       [h("span", { class: "hidden" }, "selected"), checkbox, "mark"],
-      ["job", describe, "job"],
-      ["state", (job) => badge(stateOf(job)), "state"],
+      ["job", (job) => describeJob(job), "job"],
+      ["state", jobBadge, "state"],
       ["queue", (job) => job.queue, "queue"],
       [
         "attempt",

@@ -3,10 +3,10 @@
 import { get, getIfAllowed } from "./api.js";
 import { h } from "./dom.js";
 import { activityTable } from "./activity.js";
-import { absoluteTime, badge, facts, link, pageHeader, section } from "./components.js";
+import { absoluteTime, badge, emptyText, facts, link, pageHeader, section } from "./components.js";
 import { errorTable } from "./errors.js";
 import { formatNumber, limitText } from "./format.js";
-import { pauseButton, STATES } from "./queues.js";
+import { countLink, pauseButton, STATES } from "./queues.js";
 import { functionTable, lastDay, workerLinks } from "./statistics.js";
 
 export const topic = "all";
@@ -27,6 +27,13 @@ export async function load({ name }) {
 
 /** @param {Loaded<typeof load>} data */
 export function view({ queue, statistics, functions, groups, records, limit }, route, { refresh }) {
+  const hasJobs = Object.values(queue.counts).some(Boolean);
+  const traces = [queue.served_by, Object.keys(queue.shut), functions, records];
+  if (!hasJobs && !limit && traces.every((list) => !list.length))
+    return [
+      pageHeader(title(route)),
+      emptyText("No queue with this name has jobs or workers. ", link("/queues", "Show all queues"), "."),
+    ];
   const paused = records.find((each) => ["pause", "resume"].includes(each.action));
   const closed = ([why, text]) =>
     h(
@@ -44,10 +51,7 @@ export function view({ queue, statistics, functions, groups, records, limit }, r
     pageHeader(title(route), pauseButton(queue, refresh)),
     Object.entries(queue.shut).map(closed),
     facts(
-      ...STATES.map(([state, word]) => [
-        word,
-        queue.counts[state] && link(`/jobs?queue=${queue.name}&state=${state}`, formatNumber(queue.counts[state])),
-      ]),
+      ...STATES.map(([state, word]) => [word, countLink(queue, state)]),
       ["Workers", workerLinks(queue.served_by)],
       ["Limit", limit && `${limitText(limit.rule)}; ${formatNumber(limit.waiting)} waiting`],
     ),

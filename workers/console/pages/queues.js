@@ -1,6 +1,7 @@
 // Queues and limits.
 
 import { get, isAllowed } from "./api.js";
+import { ENDED } from "./bulk_jobs.js";
 import { formValues, h } from "./dom.js";
 import { badge, emptyText, link, notify, pageHeader, section, table } from "./components.js";
 import { formatNumber, limitText, plural } from "./format.js";
@@ -56,14 +57,7 @@ export function view({ queues, count, limits, hasMoreLimits, celery }, { query }
             : plural(count, "queue"),
           [
             ["queue", (queue) => link(`/queues/${queue.name}`, queue.name)],
-            ...STATES.map(([state, word]) => [
-              word,
-              (queue) =>
-                queue.counts[state] && state !== "done"
-                  ? link(`/jobs?queue=${queue.name}&state=${state}`, formatNumber(queue.counts[state]))
-                  : formatNumber(queue.counts[state]),
-              "number",
-            ]),
+            ...STATES.map(([state, word]) => [word, (queue) => countLink(queue, state), "number"]),
             [
               "suspended",
               (queue) => (queue.suspended ? link(`/errors?queue=${queue.name}`, formatNumber(queue.suspended)) : "0"),
@@ -147,6 +141,13 @@ export function view({ queues, count, limits, hasMoreLimits, celery }, { query }
       isAllowed("/api/v1/limits/set") ? form(queues, refresh) : null,
     ),
   ];
+}
+
+/** A queue's number of jobs in a state, as a link to exactly those jobs. */
+export function countLink({ name, counts }, state) {
+  const states = (state === "done" ? ENDED : [state]).map((each) => ["state", each]);
+  const text = formatNumber(counts[state]);
+  return counts[state] ? link(`/jobs?${new URLSearchParams([["queue", name], ...states])}`, text) : text;
 }
 
 export const resumeButton = (label, name, options = {}) =>

@@ -132,6 +132,16 @@ async def error_groups(job_space: JobSpace, queue: str = "") -> list[ErrorGroup]
     return sorted(groups, key=_largest_first)
 
 
+async def count_retrying(job_space: JobSpace) -> Counter[str] | None:
+    """Count the jobs that wait for their next attempt, by queue; None if the user may not."""
+    with if_permitted():
+        counts = Counter[str]()
+        for group_id, (_, retrying) in (await _count_groups(job_space, "")).items():
+            counts[group_id.partition(":")[0]] += retrying
+        return counts
+    return None
+
+
 async def _count_groups(job_space: JobSpace, queue: str) -> dict[str, list[int]]:
     """Return the numbers of dead and of retrying jobs, by the id of their group."""
     index_prefix = job_space.places.errors

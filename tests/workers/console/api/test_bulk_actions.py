@@ -65,6 +65,7 @@ def test_the_retrying_jobs_with_one_cause_run_now_although_they_have_failed_agai
         await office.kit.run()
         (group,) = (await office.get("/errors"))["groups"]
         assert await office.get(f"/errors/{group['id']}/messages") == {ORDERS: 3, PRICES: 1}
+        assert (await office.get("/queues"))["retrying"]["mail"] == 4
         listed = (await office.get("/jobs?retrying=true"))["jobs"]
         assert [job["why"] for job in listed] == [ORDERS] * 3 + [PRICES]
         assert (await show(office, f"/errors/{group['id']}/discard", {}))["refusal"]
