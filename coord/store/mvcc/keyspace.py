@@ -188,6 +188,14 @@ class Keyspace:
             high = kvs[-1].key
         return merged(kvs, self.packed.first(low, high, limit))[:limit]
 
+    def look_up_all(
+        self, keys: list[bytes], look_up: Callable[[bytes], KeyValue | None]
+    ) -> list[KeyValue | None]:
+        """Apply `current` or `changing` to keys, without a call for each if all are unpacked."""
+        if not self.removals.left and all(kvs := list(map(self.latest.get, keys))):
+            return kvs
+        return list(map(look_up, keys))
+
     def unpacked_slices(self, low: bytes, high: bytes | None) -> Iterator[list[KeyValue]]:
         """Yield the unpacked keys of [low, high) in order, some at a time."""
         while keys := self.live.slice(low, high, PORTION_KEYS):
@@ -304,7 +312,7 @@ class Keyspace:
         claims = 1 if lease_id else 0
         if self.packed.count and (packed := list(filterfalse(latest.__contains__, sources))):
             self.unpacked(self.packed.take_all(packed))  # as at the head of a long queue
-        prev_kvs: list[KeyValue] = list(map(self.changing, sources))  # type: ignore[arg-type]
+        prev_kvs = cast("list[KeyValue]", self.look_up_all(sources, self.changing))
         meets_run = self._meets_run(targets)
         new_kvs: list[KeyValue] = []
         revived: list[bytes] = []
@@ -374,7 +382,7 @@ class Keyspace:
 
     def remove_all(self, keys: list[bytes]) -> list[Change | None]:
         """Delete different keys; the caller records the changes, which are None for absent keys."""
-        current_kvs = list(map(self.changing, keys))
+        current_kvs = self.look_up_all(keys, self.changing)
         latest = self.latest
         tombstones = self.tombstones
         origins = self.origins

@@ -95,8 +95,8 @@ def _summand(value: bytes) -> int:
 def fences_hold(space: Keyspace, op: ForEach) -> Iterator[bool]:
     """Tell for each item whether its fence holds."""
     prefix = op.columns[0].prefix
-    current = space.current
-    kvs = [current(prefix + item) or _NOTHING for item in op.items]
+    keys = [prefix + item for item in op.items]
+    kvs = [kv or _NOTHING for kv in space.look_up_all(keys, space.current)]
     return map(eq, map(_FIELDS[op.target], kvs), op.fences, strict=False)
 
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from coord.protocol.model import KeyValue
 from coord.store.large.locations import locations_bytes, values_bytes
-from coord.store.large.values import inline_bytes_of
+from coord.store.large.values import inline_bytes_of, row_sizes
 from coord.store.packed.block import LEASE, BlockCache, PackedBlock, Summary, key_hash, pack_block
 from coord.store.packed.page import Page, pages_of
 from coord.store.scan import next_bytes
@@ -445,8 +445,8 @@ def divided(
 ) -> Iterator[list[KeyValue]]:
     """Yield the rows of each block. After an insertion they are small, as more will follow."""
     start = size_bytes = 0
-    for stop, kv in enumerate(rows, 1):
-        size_bytes += len(kv.key) + inline_bytes_of(kv)
+    for stop, row_bytes in enumerate(row_sizes(rows), 1):
+        size_bytes += row_bytes
         most_bytes = BLOCK_BYTES if is_insertion or stop - start >= _FULL_KEYS else _LARGE_BYTES
         if stop - start == block_keys or size_bytes >= most_bytes or stop == len(rows):
             yield rows[start:stop]
