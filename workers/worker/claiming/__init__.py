@@ -1,6 +1,7 @@
 """Takes jobs from the queues.
 
 intake                  connects the other modules, and decides which claimed jobs may start
+plain_jobs              recognises the jobs that use no feature, and so skip the checks for features
 room                    tells how many jobs the worker can take
 claimer, announcements  claim jobs, and watch for jobs that need a separate claim
 unrunnable_jobs         leaves jobs to the workers that can run them

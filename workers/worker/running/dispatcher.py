@@ -103,15 +103,8 @@ class Dispatcher:
         batches = self._pool.application.batches
         now_s = asyncio.get_running_loop().time()
         for held in jobs:
-            crashes = attempts.crashes(held.job)
-            if crashes and not self.suspects.admit(held, self._pool.slots):
+            if not held.is_plain and self._isolate(held, now_s):
                 held.wait_from(now_s)
-                self.suspects.waiting.append(held)
-            elif (crashes or held.job.attempts_max == 1) and not self._separation.admit(
-                held, now_s
-            ):
-                held.wait_from(now_s)
-                self._separation.waiting.append(held)
             elif held.job.name in batches:
                 self._gatherer.add(held)
             else:
@@ -119,6 +112,17 @@ class Dispatcher:
                 self.backlog.append(held)
         if jobs:
             self.sweep_later()
+
+    def _isolate(self, held: HeldJob, now_s: float) -> bool:
+        """Set a job aside if it must wait until it can run apart from others; tell whether so."""
+        crashes = attempts.crashes(held.job)
+        if crashes and not self.suspects.admit(held, self._pool.slots):
+            self.suspects.waiting.append(held)
+        elif (crashes or held.job.attempts_max == 1) and not self._separation.admit(held, now_s):
+            self._separation.waiting.append(held)
+        else:
+            return False
+        return True
 
     def add_running(self, held: HeldJob) -> None:
         """Note a job that an earlier session has started."""
