@@ -11,10 +11,12 @@ declared name. The kit and strict applications also refuse to enqueue such a job
 has a rule for that name.
 """
 
+import re
 from collections.abc import Collection
 lazy import difflib
 
 SIMILARITY_MIN = 0.8
+_NUMBER = re.compile(r"[0-9]+")
 
 
 def rule_name(limit: str) -> str:
@@ -38,8 +40,10 @@ def suggest_rule(name: str, declared: Collection[str]) -> str:
     """Return the declared rule of which a name looks like a misspelling; "" if there is none."""
     if not name or is_declared(name, declared):
         return ""
-    close_matches = difflib.get_close_matches(name, declared, 1, SIMILARITY_MIN)
-    return next(iter(close_matches or [rule for rule in declared if _is_typo(name, rule)]), "")
+    # "customer.12" and "customer.13" are different names.
+    rules = [rule for rule in declared if _NUMBER.split(rule) != _NUMBER.split(name)]
+    close_matches = difflib.get_close_matches(name, rules, 1, SIMILARITY_MIN)
+    return next(iter(close_matches or [rule for rule in rules if _is_typo(name, rule)]), "")
 
 
 def _is_typo(name: str, other: str) -> bool:

@@ -80,3 +80,10 @@ def test_a_stored_job_with_a_near_miss_runs_and_spawns() -> None:
         job_id = app.jobs.enqueue("default", announce.call().new_job(0).job)
         kit.run()
         assert app.progress(job_id)["done"] == 1
+
+
+def test_a_limit_with_another_number_is_no_near_miss() -> None:
+    app = shop("customer.{tenant}", strict=True)
+    app.declare_limit("customer.12", Limit(concurrency=1))
+    with Kit(app):
+        assert app.job_type("send").options(limits=["customer.13"]).enqueue().result() is None
