@@ -229,7 +229,7 @@ async def end_retries(store: JobStore, form: Format, job_ids: Sequence[JobId]) -
     """
     for job_id in job_ids:
         await store.end_retries(job_id)
-        text = f"{job_id}: the next attempt is the last"
+        text = f"{job_id}: the next attempt is the last; a suspended function ends without one"
         print_result(form, {"id": str(job_id), "retries_ended": True}, text)
 
 
