@@ -9,6 +9,7 @@ from typing import Any
 UNSAFE = {"pickle", "marshal", "shelve", "dill"}
 # Each of these files has one sleep, for a reason other than to wait for something.
 SLEEPS = {
+    "tests/integration/jobs/test_departed_customer.py": "jobs are slow enough to form a backlog",
     "tests/outcomes/stateful_app.py": "a download is slow enough to overlap its retry",
     "tests/recipes/test_live.py": "a read and a close take several ticks of a view's clock",
     "tests/workers/alerts/test_monitor.py": "a check takes longer than its interval",

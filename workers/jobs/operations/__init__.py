@@ -23,7 +23,8 @@ row_cancellation           cancels jobs that still wait in an outbox
 joint_cancellation         cancels a list of jobs, with one stop for each family
 stop_reach                 finds the descendants that a cancellation stops or spares
 counted_cancellation       adds those counts to a cancellation by ID
-tag_cancellation           cancels by tag, and previews that; `cancelled_jobs` is its answer
+tag_cancellation           cancels by tag, and previews that
+cancelled_jobs             the answer of that cancellation
 tag_selection              selects the jobs for a cancellation by tag, parents first
 dead_marks                 excludes the dead jobs of a cancelled tag from retries
 """

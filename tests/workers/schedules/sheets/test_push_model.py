@@ -16,9 +16,6 @@ from coord.workers.schedules.sheets import row_names, row_pairs
 from coord.workers.schedules.sheets.overwritten_edits import Importer
 from tests.violations import Violation, guaranteed
 
-SEEDS = [
-    seed if seed < 24 else pytest.param(seed, marks=pytest.mark.campaign) for seed in range(1000)
-]
 START = datetime(2031, 3, 3, 23, 55, 30, tzinfo=UTC)  # so that a new time is often a new date
 PRODUCTS = (
     "Green tea",
@@ -194,8 +191,14 @@ class Office:
                 assert is_through or product in self.held, f"{product} was dropped in silence"
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", range(24))
 def test_no_history_sends_a_push_twice_or_drops_it(seed):
+    Office(seed).play()
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("seed", range(24, 1000))
+def test_many_histories(seed):
     Office(seed).play()
 
 
