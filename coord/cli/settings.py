@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 lazy import difflib
 
-import attrs
 import click
+import msgspec
 
 from coord.cli.option_help import CommonFirstCommand
 from coord.cli.settings_file import option_name, read_settings
@@ -24,8 +24,7 @@ _SERVICE_LINK = re.compile(r"_SERVICE_(HOST|PORT\w*)=|_PORT_\d+_(TCP|UDP|SCTP)\w
 """Matches what Kubernetes sets in every pod for each service, such as one named coord-worker."""
 
 
-@attrs.frozen
-class Setting:
+class Setting(msgspec.Struct, frozen=True):
     """An option from a variable or file.
 
     Attributes:
@@ -39,8 +38,7 @@ class Setting:
     source: str
 
 
-@attrs.frozen
-class Sources:
+class Sources(msgspec.Struct, frozen=True):
     """The sources of options that are not from the command line.
 
     Attributes:

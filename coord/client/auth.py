@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Protocol, cast
 
 import attrs
+import msgspec
 from msgspec.structs import replace
 
 from coord.auth import scram
@@ -129,8 +130,7 @@ class TokenInfo:
     is_valid: bool
 
 
-@attrs.frozen
-class _Seen:
+class _Seen(msgspec.Struct, frozen=True):
     """The stored state on which a change is based."""
 
     revision: int

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 import attrs
+import msgspec
 
 from coord.client import ops
 from coord.client.clock import boot_s
@@ -59,8 +60,7 @@ class Phase(Enum):
 RUNNING = Phase.RUNNING  # every request checks this, and looking up a member of an enum is slow
 
 
-@attrs.frozen
-class _LaneCarrier:
+class _LaneCarrier(msgspec.Struct, frozen=True):
     lane: ClaimLane
     changed: Callable[[ClaimLane], None]
     release: Callable[[], None]

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Protocol
 
 import attrs
+import msgspec
 
 PART_HEADER_BYTES = 8  # before each part in its file
 
@@ -45,8 +46,7 @@ class NewParts:
     parts: list[bytes]
 
 
-@attrs.frozen
-class UsedFiles:
+class UsedFiles(msgspec.Struct, frozen=True):
     """The ids of all part files that a snapshot needs, new and old."""
 
     files: tuple[int, ...]

@@ -10,7 +10,7 @@ Invariant: match < next. `match` only grows within a term; a rejection never low
 from collections import deque
 from enum import IntEnum
 
-import attrs
+import msgspec
 
 from coord.protocol import limits
 from coord.raft.messages import EntriesWanted, SnapshotMeta
@@ -90,8 +90,7 @@ class Inflights:
         self.size_bytes = 0
 
 
-@attrs.define
-class SnapshotTransfer:
+class SnapshotTransfer(msgspec.Struct):
     """A snapshot being sent to a follower, as fast as the link has lately carried it.
 
     The window is twice what arrived in one election timeout, so it grows until the link is full. A

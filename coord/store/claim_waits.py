@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import heapify, heappop, heappush
 from itertools import count
 
-from attrs import Factory, define
+import msgspec
 
 from coord.errors import ErrorCode, ProtocolError, error_from
 from coord.protocol import limits
@@ -31,21 +31,19 @@ _FOLDER_BYTES_MAX = limits.KEY_BYTES_MAX // 2  # so that every key in a claim ca
 _sources: Codec[Sources] = Codec(Sources)
 
 
-@define(eq=False)
-class _Group:
+class _Group(msgspec.Struct, eq=False):
     sources: Sources
     ranks: dict[bytes, int]
     """By the start of the folders' keys."""
-    unsearched: list[tuple[bytes, bytes]] = Factory(list)
+    unsearched: list[tuple[bytes, bytes]] = msgspec.field(default_factory=list)
     """The ranges whose folders are not known yet."""
-    stocked: dict[int, dict[bytes, None]] = Factory(dict)
+    stocked: dict[int, dict[bytes, None]] = msgspec.field(default_factory=dict)
     """The folders that may have keys, by rank, in the order of their turns."""
-    waits: dict[int, _Wait] = Factory(dict)
+    waits: dict[int, _Wait] = msgspec.field(default_factory=dict)
     is_used: bool = True
 
 
-@define(eq=False)
-class _Wait:
+class _Wait(msgspec.Struct, eq=False):
     claimer: int
     group: _Group
     lease: int
@@ -54,8 +52,7 @@ class _Wait:
     arrival: int
 
 
-@define
-class _Supply:
+class _Supply(msgspec.Struct):
     """The keys of one source that are not promised, and the claims that may want them.
 
     `stored` keys are in the store. Keys `under_way` come from writes that were passed to earlier

@@ -37,16 +37,14 @@ class WatchSpec:
         return in_subfolder(key, self.key, self.subfolder)
 
 
-@attrs.frozen
-class EventBatch:
+class EventBatch(msgspec.Struct, frozen=True):
     """Events for all watchers of a group, in order, reduced according to the options."""
 
     watchers: tuple[int, ...]
     events: tuple[Event, ...]
 
 
-@attrs.define(eq=False)
-class _Group:
+class _Group(msgspec.Struct, eq=False):
     spec: WatchSpec
     start: bytes  # the common prefix of its keys
     number: int  # order of creation, in which groups are notified

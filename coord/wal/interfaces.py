@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Protocol
 
 import attrs
+import msgspec
 
 from coord.protocol.parts import PartReaders, SnapshotChunk
 from coord.raft.messages import (
@@ -53,8 +54,7 @@ class SnapshotSaved:
     parts: PartReaders = attrs.field(factory=dict, eq=False)
 
 
-@attrs.frozen
-class LogRetention:
+class LogRetention(msgspec.Struct, frozen=True):
     """Which part of the log to keep on disk for other members, although a snapshot replaces it."""
 
     first_index: int

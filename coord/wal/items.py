@@ -14,7 +14,6 @@ that snapshot file; without keep_suffix, so is all that follows it in the log.
 import struct
 from collections.abc import Iterator, Sequence
 
-import attrs
 import msgspec
 
 from coord.errors import Corruption
@@ -45,16 +44,14 @@ class SnapshotMark(msgspec.Struct, frozen=True, array_like=True):
     name: str
 
 
-@attrs.frozen
-class Marked:
+class Marked(msgspec.Struct, frozen=True):
     """A snapshot mark in the log."""
 
     mark: SnapshotMark
     keep_suffix: bool
 
 
-@attrs.frozen
-class Seal:
+class Seal(msgspec.Struct, frozen=True):
     """The end of a finished segment."""
 
 

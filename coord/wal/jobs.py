@@ -6,7 +6,7 @@ and simulators differ only in the timing.
 
 from collections.abc import Iterator
 
-import attrs
+import msgspec
 
 from coord.protocol.parts import SnapshotChunk
 from coord.raft.messages import (
@@ -23,8 +23,7 @@ from coord.wal.items import SnapshotMark
 from coord.wal.wal import Wal
 
 
-@attrs.frozen
-class PutMark:
+class PutMark(msgspec.Struct, frozen=True):
     """Log job: record this durable snapshot file in the log, then return the answer."""
 
     mark: SnapshotMark
@@ -32,8 +31,7 @@ class PutMark:
     answer: SnapshotSaved | SnapshotInstalled
 
 
-@attrs.frozen
-class SaveChunk:
+class SaveChunk(msgspec.Struct, frozen=True):
     """Append to the node's own new snapshot."""
 
     meta: SnapshotMeta
@@ -41,38 +39,32 @@ class SaveChunk:
     last: bool
 
 
-@attrs.frozen
-class AbandonSave:
+class AbandonSave(msgspec.Struct, frozen=True):
     """Discard the snapshot being saved."""
 
 
-@attrs.frozen
-class Release:
+class Release(msgspec.Struct, frozen=True):
     """`mark` is durable in the log: remove what it replaced."""
 
     mark: SnapshotMark
     obsolete: tuple[str, ...]
 
 
-@attrs.frozen
-class MakeRoom:
+class MakeRoom(msgspec.Struct, frozen=True):
     """Remove the reserve file for a snapshot after deletes, if the disk has little else."""
 
 
-@attrs.frozen
-class RegainReserve:
+class RegainReserve(msgspec.Struct, frozen=True):
     """Create the reserve file again that was removed on a full disk, if there is space."""
 
 
-@attrs.frozen
-class CheckFolder:
+class CheckFolder(msgspec.Struct, frozen=True):
     """Check that the files are still there and whole, and remove those that nobody needs."""
 
     retention: LogRetention | None = None
 
 
-@attrs.frozen
-class ContinueRead:
+class ContinueRead(msgspec.Struct, frozen=True):
     """Do the next step of reading entries for a peer."""
 
     steps: Iterator[EntriesRead | None]

@@ -51,8 +51,7 @@ class LogSettings:
     kept_bytes_min: int = 0
 
 
-@attrs.define
-class OpenSegment:
+class OpenSegment(msgspec.Struct):
     """The segment being written."""
 
     file: File

@@ -7,7 +7,7 @@ offset.
 
 from collections.abc import Sequence
 
-import attrs
+import msgspec
 
 from coord.errors import Corruption
 from coord.wal import record
@@ -27,8 +27,7 @@ from coord.wal.segment import (
 from coord.wal.watermark import Watermark, read_watermark
 
 
-@attrs.frozen
-class LogRead:
+class LogRead(msgspec.Struct, frozen=True):
     """A log read from its files."""
 
     image: LogImage
@@ -48,8 +47,7 @@ class LogRead:
     """Whether a high-water mark confirms that nothing is missing at the end."""
 
 
-@attrs.frozen
-class _Scanned:
+class _Scanned(msgspec.Struct, frozen=True):
     """The result of reading a segment's records."""
 
     link: Link

@@ -7,7 +7,7 @@ the disk (ATC'20).
 
 from collections.abc import Sequence
 
-import attrs
+import msgspec
 
 from coord.errors import Corruption
 from coord.wal.disk import Disk, File, replace_file
@@ -20,8 +20,7 @@ from coord.wal.segment import segment_name
 from coord.wal.watermark import WATERMARK_NAME
 
 
-@attrs.frozen
-class RecoveredLog:
+class RecoveredLog(msgspec.Struct, frozen=True):
     """A completely read and durable log."""
 
     image: LogImage

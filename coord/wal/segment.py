@@ -23,7 +23,7 @@ import struct
 import zlib
 from collections.abc import Iterator
 
-import attrs
+import msgspec
 
 from coord.errors import Corruption
 from coord.wal import record
@@ -41,8 +41,7 @@ _PREFIX = "log-"
 _SUFFIX = ".wal"
 
 
-@attrs.frozen
-class SegmentHead:
+class SegmentHead(msgspec.Struct, frozen=True):
     """The first bytes of a segment."""
 
     cluster: int

@@ -22,7 +22,6 @@ import zlib
 from collections.abc import Iterator
 from typing import Annotated
 
-import attrs
 import msgspec
 
 from coord.errors import Corruption
@@ -118,8 +117,7 @@ class SnapshotWriter:
             self._unsynced_bytes += len(buffer)
 
 
-@attrs.frozen
-class SnapshotHead:
+class SnapshotHead(msgspec.Struct, frozen=True):
     """The header of a snapshot file."""
 
     cluster: int

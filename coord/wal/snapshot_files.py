@@ -16,7 +16,7 @@ needs only a short second one.
 from collections.abc import Iterator
 from contextlib import closing, suppress
 
-import attrs
+import msgspec
 
 from coord.errors import Corruption
 from coord.protocol import limits
@@ -65,20 +65,18 @@ def is_snapshot_name(name: str) -> bool:
     return name.startswith(_PREFIX) and name.endswith(SNAPSHOT_SUFFIX)
 
 
-@attrs.define
-class _PendingSnapshot:
+class _PendingSnapshot(msgspec.Struct):
     meta: SnapshotMeta
     name: str
     file: File
     new_parts: NewPartFiles
-    parts: dict[int, OpenPartFile] = attrs.Factory(dict)
+    parts: dict[int, OpenPartFile] = msgspec.field(default_factory=dict)
     """All part files that it uses, new and reused."""
     writer: SnapshotWriter | None = None
     """None while its parts arrive."""
 
 
-@attrs.define
-class _IncomingSnapshot:
+class _IncomingSnapshot(msgspec.Struct):
     meta: SnapshotMeta
     name: str
     file: File
@@ -87,7 +85,7 @@ class _IncomingSnapshot:
     synced_bytes: int = 0
     parts: PartSizes | None = None
     """None until the header has arrived."""
-    reused: dict[int, OpenPartFile] = attrs.Factory(dict)
+    reused: dict[int, OpenPartFile] = msgspec.field(default_factory=dict)
     """The part files of the stream that this member already has."""
     written_bytes: int = 0
     idle_checks: int = 0

@@ -16,6 +16,7 @@ from queue import SimpleQueue
 from typing import NoReturn
 
 import attrs
+import msgspec
 
 from coord.errors import CoordError
 from coord.monitoring.histogram import Histogram, doubling
@@ -61,8 +62,7 @@ Wake = Callable[[], None]
 OnFatal = Callable[[BaseException], None]
 
 
-@attrs.frozen
-class _Stop:
+class _Stop(msgspec.Struct, frozen=True):
     """The last job of a queue."""
 
 

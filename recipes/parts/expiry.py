@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Protocol, runtime_checkable
 
-from attrs import define
+import msgspec
 
 from coord.errors import CoordError, ErrorCode, Refused
 from coord.protocol.limits import LEASE_TTL_MS_MAX
@@ -33,8 +33,7 @@ class LeaseMaker(Protocol):
         ...
 
 
-@define
-class _Used:
+class _Used(msgspec.Struct):
     lease: int
     until_unix_ms: int
     keys: int = 0

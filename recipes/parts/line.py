@@ -10,7 +10,7 @@ not believe that it is first.
 import re
 from collections.abc import Callable, Iterable
 
-from attrs import frozen
+import msgspec
 
 from coord.client import ops
 from coord.client.ops import Text
@@ -34,8 +34,7 @@ PAGE_KEYS = 4096  # the longest read in search of a place among other keys
 _LEASE = re.compile(rb"[0-9a-f]{1,16}")  # etcd omits leading zeros
 
 
-@frozen
-class Place:
+class Place(msgspec.Struct, frozen=True):
     """One place in a line: its key and create revision."""
 
     key: bytes
@@ -46,8 +45,7 @@ class Place:
         return ops.created(self.key, "==", self.token)
 
 
-@frozen
-class Entered:
+class Entered(msgspec.Struct, frozen=True):
     """A place, whether it was just created, and the answers to the transaction's reads."""
 
     place: Place

@@ -22,7 +22,7 @@ from typing import (
 )
 lazy import asyncio
 
-from attrs import frozen
+import msgspec
 
 from coord.errors import Misuse
 from coord.process import under_test
@@ -40,8 +40,7 @@ lazy from coord.workers.jobs.waiting_rows import ReadOutboxes
 type Connect = Callable[[], AbstractAsyncContextManager[JobClient]]
 
 
-@frozen
-class _Connected:
+class _Connected(msgspec.Struct, frozen=True):
     """A connected client, and the generator that closes it."""
 
     store: "JobStore"  # noqa: UP037  # stays lazy

@@ -11,7 +11,8 @@ from typing import Any, Unpack, overload
 lazy import logging
 lazy from zoneinfo import ZoneInfo
 
-from attrs import evolve, frozen
+import msgspec
+from attrs import evolve
 
 from coord.errors import Misuse
 from coord.workers.app.project import find_calling_modules
@@ -47,8 +48,7 @@ _DECORATING: Any = sentinel(
 )  # not None, which the mistaken `task.call(...)` of Django may return
 
 
-@frozen
-class Periodic:
+class Periodic(msgspec.Struct, frozen=True):
     """A declared schedule; hooks and codecs see its call only when it is stored."""
 
     when: "When"  # noqa: UP037  # stays lazy

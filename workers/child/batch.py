@@ -17,7 +17,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, NoReturn, cast
 
-from attrs import define
+import msgspec
 
 from coord.errors import Misuse
 from coord.workers.child.attempt import Execution, NotRunnable, begin, is_coroutine
@@ -107,8 +107,7 @@ class _CallContext(JobContext):
         raise Misuse(f"{self.name}: {detail}")
 
 
-@define(eq=False)
-class _Member:
+class _Member(msgspec.Struct, eq=False):
     """One job of a batch call, with its result or exception."""
 
     attempt: Execution

@@ -16,7 +16,7 @@ from multiprocessing.pool import ApplyResult, IMapIterator
 from typing import Any
 from weakref import ref
 
-from attrs import define
+import msgspec
 
 from coord.workers.child.kept_objects import is_kept
 from coord.workers.child.patching import wrap
@@ -24,8 +24,7 @@ from coord.workers.child.patching import wrap
 Original = Callable[..., Any]
 
 
-@define
-class _Wait:
+class _Wait(msgspec.Struct):
     """A job's wait for its work: through which object, and the globals of the waiting modules."""
 
     handle: Callable[[], object]

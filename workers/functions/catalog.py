@@ -78,8 +78,7 @@ class Application(Protocol):
         """Return a job function; raise UnknownFunction if there is none of this name."""
 
 
-@frozen
-class _Declaration:
+class _Declaration(msgspec.Struct, frozen=True):
     """One version of a job function, from the application or published by a worker.
 
     The last four fields apply only to a published version. `missing_options` cannot be applied

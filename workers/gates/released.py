@@ -35,6 +35,7 @@ import itertools
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import aclosing
 
+import msgspec
 from attrs import frozen
 
 from coord.client import ops
@@ -104,8 +105,7 @@ class Release:
         return self.returned and is_returned(kv, job)
 
 
-@frozen
-class Access:
+class Access(msgspec.Struct, frozen=True):
     """Which jobs of a queue may start.
 
     Attributes:

@@ -14,7 +14,6 @@ from collections import Counter
 from collections.abc import Sequence
 
 import msgspec
-from attrs import frozen
 
 from coord.client import ops
 from coord.errors import Misuse
@@ -68,8 +67,7 @@ class LogEntry(msgspec.Struct, frozen=True):
     group: str = ""
 
 
-@frozen
-class StoredLog:
+class StoredLog(msgspec.Struct, frozen=True):
     """A run that has pages."""
 
     job_id: JobId

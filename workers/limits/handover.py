@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
-from attrs import define, field, frozen
+from attrs import frozen
 
 from coord.client import ops
 from coord.protocol.limits import TXN_OPS_MAX
@@ -37,8 +37,7 @@ _KEYS_BYTES = 1024  # assumed for each limit of a successor
 _LIMITS_MAX = 8
 
 
-@frozen
-class FreedSlots:
+class FreedSlots(msgspec.Struct, frozen=True):
     """A held job whose slots a transaction frees if `conditions` hold."""
 
     id: JobId
@@ -46,8 +45,7 @@ class FreedSlots:
     conditions: tuple[Compare, ...]
 
 
-@frozen
-class _Successor:
+class _Successor(msgspec.Struct, frozen=True):
     """A parked job, as read, that may take over a freed slot."""
 
     id: JobId
@@ -55,19 +53,18 @@ class _Successor:
     job: Job
 
 
-@define(eq=False)
-class _Line:
+class _Line(msgspec.Struct, eq=False):
     """What a worker knows of the jobs that wait under one permit."""
 
     kv: KeyValue
     permit: Permit
     waiting: bytes
-    successors: deque[_Successor] = field(factory=deque)
+    successors: deque[_Successor] = msgspec.field(default_factory=deque)
     last: JobId | None = None
     """The last successor that was sent, perhaps in a transaction that is still under way."""
     read_unix_ms: int = 0
     is_paused: bool = False
-    reading: asyncio.Lock = field(factory=asyncio.Lock)
+    reading: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
 
     def forget(self) -> None:
         """Discard the cached successors, so that the next read starts at the head of the line."""

@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import compress
 
-from attrs import define, frozen
+import msgspec
+from attrs import frozen
 
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
@@ -226,8 +227,7 @@ class DueChore:
         return [*txns, *await steps.of(list(first_entry_by_job.values()))]
 
 
-@define
-class _SweepResult:
+class _SweepResult(msgspec.Struct):
     """The result of one pass over the due entries.
 
     Attributes:

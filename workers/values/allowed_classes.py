@@ -34,8 +34,7 @@ CONTAINERS: dict[str, Any] = {cls.__name__: cls for cls in (list, tuple, set, fr
 _CACHE_SIZE = 4096
 
 
-@frozen(eq=False)
-class Member:
+class Member(msgspec.Struct, frozen=True, eq=False):
     """One alternative of an annotation, such as `list[int]` in `list[int] | str`.
 
     Attributes:
@@ -75,8 +74,7 @@ class Member:
         return container(items)
 
 
-@frozen(eq=False)
-class Allowed:
+class Allowed(msgspec.Struct, frozen=True, eq=False):
     """What an annotation allows.
 
     Attributes:

@@ -8,7 +8,6 @@ from typing import Any
 
 import attrs
 import msgspec
-from attrs import frozen
 
 from coord.workers.values.allowed_classes import (
     Allowed,
@@ -35,8 +34,7 @@ _REWRITING_SETTINGS = ("str_", "revalidate_instances")  # prefixes in Pydantic's
 _VALIDATOR_KINDS = ("validators", "field_validators", "root_validators", "model_validators")
 
 
-@frozen(eq=False)
-class ClassTraits:
+class ClassTraits(msgspec.Struct, frozen=True, eq=False):
     """What matters for sending the objects of a data class.
 
     Attributes:

@@ -7,7 +7,7 @@ another salt, which means that the password was changed, or the client gets anot
 
 import math
 
-import attrs
+import msgspec
 
 from coord.auth import scram
 from coord.auth.scram import ITERATIONS_MIN
@@ -25,8 +25,7 @@ Salt = tuple[bytes, int]
 """The salt and the number of iterations for hashing a password."""
 
 
-@attrs.define(eq=False)
-class _Handshake:
+class _Handshake(msgspec.Struct, eq=False):
     """A log-in in progress on one connection."""
 
     nonce: str

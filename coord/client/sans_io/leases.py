@@ -9,7 +9,7 @@ A patient holder is told of a loss only by the cluster, whose leases do not age 
 
 from collections.abc import Callable
 
-import attrs
+import msgspec
 
 from coord.client.sans_io.packets import NEVER_MS
 from coord.errors import CoordError, ErrorCode
@@ -21,8 +21,7 @@ AGAIN_FRACTION = 10.0  # pause after a failed renewal
 AGAIN_MS_MAX = 500.0
 
 
-@attrs.define(eq=False)
-class KeptLease:
+class KeptLease(msgspec.Struct, eq=False):
     """A lease that is being renewed."""
 
     lease: int

@@ -12,7 +12,7 @@ shorter timeout fails in that case, but later calls avoid that node.
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
-import attrs
+import msgspec
 
 from coord.client.config.settings import Settings
 from coord.errors import ErrorCode
@@ -58,8 +58,7 @@ class Wire(Protocol):
         ...
 
 
-@attrs.define(eq=False)
-class Endpoint:
+class Endpoint(msgspec.Struct, eq=False):
     """The state of one address."""
 
     address: str

@@ -12,6 +12,7 @@ from collections import OrderedDict
 from typing import Protocol
 
 import attrs
+import msgspec
 
 from coord.client.config.settings import Settings
 from coord.client.sans_io.answers import error_of, is_passing
@@ -39,8 +40,7 @@ UNCONFIRMED_MAX = 1024
 BACKLOGS_MAX = 8
 
 
-@attrs.define(eq=False)
-class Meter:
+class Meter(msgspec.Struct, eq=False):
     """The state of the watches on one connection."""
 
     address: str
@@ -65,8 +65,7 @@ class Meter:
         return self.consumed_bytes > self.told_bytes
 
 
-@attrs.define(eq=False)
-class Receipt:
+class Receipt(msgspec.Struct, eq=False):
     """Events that stay in memory until the last of their watches has consumed them."""
 
     meter: Meter
@@ -74,8 +73,7 @@ class Receipt:
     left: int = 0
 
 
-@attrs.define(eq=False)
-class BatchReceipt:
+class BatchReceipt(msgspec.Struct, eq=False):
     """The part that one batch has in the backlog of its watch."""
 
     watch: HeldWatch
@@ -100,8 +98,7 @@ class WatchSink(Protocol):
         ...
 
 
-@attrs.define(eq=False)
-class HeldWatch:
+class HeldWatch(msgspec.Struct, eq=False):
     """A watch, across reconnects.
 
     Attributes:
@@ -127,8 +124,8 @@ class HeldWatch:
     last_address: str = ""
     step_at_ms: float = 0.0
     attempts: int = 0
-    pieces: list[Event] = attrs.field(factory=list)
-    receipts: list[Receipt] = attrs.field(factory=list)
+    pieces: list[Event] = msgspec.field(default_factory=list)
+    receipts: list[Receipt] = msgspec.field(default_factory=list)
     wanted: int = 0
     timeouts: int = 0
     backlog_bytes: int = 0

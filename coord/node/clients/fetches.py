@@ -11,7 +11,7 @@ reach its memory limit sooner.
 
 from collections.abc import Callable
 
-import attrs
+import msgspec
 
 from coord.errors import Corruption, ErrorCode
 from coord.node.report import Report
@@ -24,8 +24,7 @@ from coord.store.state_machine import Store
 from coord.wal.scratch_file import ScratchFile
 
 
-@attrs.define
-class _Fetch:
+class _Fetch(msgspec.Struct):
     """A snapshot being fetched: the last part sent, and the next one."""
 
     parts: Snapshot

@@ -6,7 +6,7 @@ version apply the same. What drains a backlog passes; see docs/reference/member-
 
 from collections.abc import Iterable
 
-import attrs
+import msgspec
 from msgspec.structs import replace
 
 from coord.auth.rules import touches_system
@@ -41,8 +41,7 @@ _CLAIM_CREDIT_BYTES = 256  # by which the ending of a small job exceeds it, unti
 _COUNT_CREDIT_BYTES = 512  # for the entry that counts a success, until the steward folds it
 
 
-@attrs.frozen
-class GrowthFilter:
+class GrowthFilter(msgspec.Struct, frozen=True):
     """Decides which writes may be proposed during an alarm, judging by the applied state.
 
     There are two alarm levels. At FULL, clients with `use_reserve` (workers) may still write

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Collection
 
 import attrs
+import msgspec
 
 from coord.auth import scram, tokens
 from coord.auth.permission_set import PermissionSet
@@ -33,8 +34,7 @@ _PAGE_KEYS = 10_000
 _NONCE_BITS = 128
 
 
-@attrs.frozen
-class _Handshake:
+class _Handshake(msgspec.Struct, frozen=True):
     """A log-in in progress: the user, the signed text, and the data for checking the password."""
 
     identity: Identity

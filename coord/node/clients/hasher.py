@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from hashlib import blake2b
 
 import attrs
+import msgspec
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
@@ -45,8 +46,7 @@ class _Hash:
     state: blake2b = attrs.field(factory=lambda: blake2b(digest_size=32))
 
 
-@attrs.frozen
-class _Job:
+class _Job(msgspec.Struct, frozen=True):
     """One read frame that waits for a hash."""
 
     read: WaitingRead

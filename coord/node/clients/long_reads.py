@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 
-import attrs
+import msgspec
 
 from coord.errors import ErrorCode, error_from
 from coord.node.log.reads import WaitingRead
@@ -20,8 +20,7 @@ LONG_READS_MAX = 1024  # maximum number of waiting read frames
 _PROBE_WORK = 20_000
 
 
-@attrs.define
-class _PendingFrame:
+class _PendingFrame(msgspec.Struct):
     """A read frame whose long reads are not all answered.
 
     Attributes:
@@ -35,7 +34,7 @@ class _PendingFrame:
     store: Store
     long_ops: deque[tuple[int, ReadOp]]
     bytes_left: int
-    replies: dict[int, Reply] = attrs.field(factory=dict)
+    replies: dict[int, Reply] = msgspec.field(default_factory=dict)
     steps: Iterator[Reply | None] | None = None
 
 

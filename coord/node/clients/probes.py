@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from queue import Empty, SimpleQueue
 
-import attrs
+import msgspec
 
 from coord.node.log.consensus import Consensus
 from coord.node.log.reads import Reads, WaitingRead
@@ -19,11 +19,10 @@ from coord.raft.messages import Read
 _FIRST_CONTEXT = 3 << 61  # greater than the numbers of clients' reads
 
 
-@attrs.frozen(eq=False)
-class _Probe:
+class _Probe(msgspec.Struct, frozen=True, eq=False):
     is_linearizable: bool
     timeout_ms: float
-    answer: SimpleQueue[bool] = attrs.field(factory=SimpleQueue)
+    answer: SimpleQueue[bool] = msgspec.field(default_factory=SimpleQueue)
 
 
 class Probes:

@@ -36,8 +36,7 @@ _WATCH_STEPS = 4  # fixed cost of processing a watch, expressed in changes
 _RECENT_ENTRIES = 256  # more than are usually applied while a read index is on its way
 
 
-@attrs.define
-class _Watch:
+class _Watch(msgspec.Struct):
     """A watch: live while it has a serial number in the index, otherwise lagging.
 
     `position` is meaningful while it lags.
@@ -51,13 +50,12 @@ class _Watch:
     """The request of a watch from now, until it has started; it is neither live nor lagging."""
 
 
-@attrs.define
-class _Stream:
+class _Stream(msgspec.Struct):
     """The watches of one connection, and what its client has consumed."""
 
     heard_ms: float
-    watches: dict[int, _Watch] = attrs.field(factory=dict)
-    behind: OrderedDict[int, None] = attrs.field(factory=OrderedDict)
+    watches: dict[int, _Watch] = msgspec.field(default_factory=dict)
+    behind: OrderedDict[int, None] = msgspec.field(default_factory=OrderedDict)
     """Lagging watches, in order of processing."""
     in_pieces: int | None = None
     """The watch that has received part of a large revision, and is processed next."""

@@ -5,7 +5,7 @@ entry of the put that it waits for. Nothing here survives the process: a client 
 every second, and a number that was applied before only gets its stored answer.
 """
 
-from attrs import define
+import msgspec
 
 from coord.errors import CoordError, ErrorCode
 from coord.node.clients.guard import Guard
@@ -34,8 +34,7 @@ _SWEEP_MS = 60_000.0
 _FORESEEN_BYTES = 16 * limits.KIB  # larger frames may have to wait for their turn at the leader
 
 
-@define
-class _Held:
+class _Held(msgspec.Struct):
     """A waiting claim, with its connection and the time when its client last repeated it."""
 
     route: bytes

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-import attrs
+import msgspec
 
 from coord.node.clients.watch_frames import events_bytes
 from coord.protocol.model import Event, EventKind
@@ -17,16 +17,14 @@ _ARCHIVE_LOOKUP_WORK = 31  # to find a value that the archive does not store inl
 _BYTES_PER_WORK = 2048  # of reading a large value
 
 
-@attrs.frozen
-class Position:
+class Position(msgspec.Struct, frozen=True):
     """The position of a watch: a revision and the number of a change within it."""
 
     revision: int
     place: int = 0
 
 
-@attrs.frozen
-class Part:
+class Part(msgspec.Struct, frozen=True):
     """Events of whole revisions, or some of a revision too large for one frame."""
 
     events: list[Event]

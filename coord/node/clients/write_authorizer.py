@@ -9,7 +9,7 @@ frame.
 from collections.abc import Collection
 from sys import maxsize
 
-import attrs
+import msgspec
 
 from coord.auth.places import narrowed_op
 from coord.auth.policy import Identity
@@ -30,8 +30,7 @@ class _TooEarlyError(Exception):
     """The permission depends on a write that is not applied yet."""
 
 
-@attrs.frozen
-class AuthorizedWrites:
+class AuthorizedWrites(msgspec.Struct, frozen=True):
     """The result of checking the frames of a loop iteration."""
 
     allowed: WriteBatch

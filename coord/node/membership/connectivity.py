@@ -8,7 +8,7 @@ whom it hears. The loop writes here, and health checks read from other threads.
 import math
 from collections.abc import Set
 
-import attrs
+import msgspec
 
 from coord.node.peers import Introduce
 from coord.raft.membership import all_voters
@@ -22,8 +22,7 @@ _NOTICE_TICKS = 25  # lets members that must stop at the same time learn of each
 _NO_QUORUM_TICKS = 500  # a shorter loss of the quorum may be a stall of this process
 
 
-@attrs.frozen
-class _Report:
+class _Report(msgspec.Struct, frozen=True):
     heard_ms: float
     hears: tuple[int, ...]
     wants_to_stop: bool

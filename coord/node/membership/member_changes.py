@@ -8,7 +8,7 @@ old list and any majority of the new one share a member.
 
 from collections.abc import Iterable
 
-import attrs
+import msgspec
 from msgspec.structs import replace as replace_fields
 
 from coord.errors import ErrorCode, error_from
@@ -20,8 +20,7 @@ from coord.raft.quorum import majority
 _REMOVED_MAX = 64  # removed members that are remembered, to inform them if they return
 
 
-@attrs.frozen
-class Health:
+class Health(msgspec.Struct, frozen=True):
     """The state of the members, as known to the leader."""
 
     leader: int

@@ -1,6 +1,6 @@
 """Recent contacts from nodes that are not members: from other clusters, or refused."""
 
-import attrs
+import msgspec
 from msgspec.structs import replace
 
 from coord.protocol.requests import Caller
@@ -9,8 +9,7 @@ _CALLERS_MAX = 16
 _FORGET_MS = 3_600_000.0
 
 
-@attrs.define
-class _Call:
+class _Call(msgspec.Struct):
     """A caller, with the times of its first and last message."""
 
     caller: Caller

@@ -22,7 +22,7 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-import attrs
+import msgspec
 
 _CHECK_MS = 1_000.0
 _CALM_SHARE = 0.10  # share of a processor's time used by others, below which it counts as ours
@@ -161,8 +161,7 @@ class Affinity:
         self._cpu = None
 
 
-@attrs.frozen
-class _Usage:
+class _Usage(msgspec.Struct, frozen=True):
     """A sample of CPU times."""
 
     at_ms: float

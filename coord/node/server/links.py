@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from pathlib import Path
 
-import attrs
+import msgspec
 lazy from cryptography import x509
 
 from coord.certificates.port import PortTls
@@ -35,8 +35,7 @@ CLIENT_LINK = LinkSettings(
 _AUTOMATIC = "tls"  # in the data folder
 
 
-@attrs.frozen
-class Links:
+class Links(msgspec.Struct, frozen=True):
     """The settings of both ports."""
 
     peer: LinkSettings

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from heapq import merge
 from itertools import repeat
 
-import attrs
+import msgspec
 
 from coord.protocol.model import KeyValue
 from coord.store.mvcc.history import Entry, History, Record, Run, key_of
@@ -20,8 +20,7 @@ PAGE_CHANGES = 1024  # minimum number of changes per page; a revision is never s
 _WALK_SHARE = 8  # if a range has more than this share of a page, the page is scanned
 
 
-@attrs.frozen
-class _Page:
+class _Page(msgspec.Struct, frozen=True):
     """The changes of consecutive revisions, sorted by key, then by time.
 
     Runs are left out: their records have them in order already.

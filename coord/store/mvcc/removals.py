@@ -9,15 +9,14 @@ it in the background. No reply depends on that progress.
 from bisect import bisect_left
 from collections.abc import Iterable
 
-import attrs
+import msgspec
 
 from coord.protocol.model import KeyValue
 from coord.store.mvcc.history import Changed
 from coord.store.mvcc.leases import Leases
 
 
-@attrs.define(eq=False)
-class _Removal:
+class _Removal(msgspec.Struct, eq=False):
     """Removed keys in ascending order; `listed` are the `changes` from position `start` on."""
 
     keys: list[bytes]

@@ -7,7 +7,7 @@ at most doubles the writes. On a disk that is nearly full, space counts for more
 
 from collections import Counter
 
-import attrs
+import msgspec
 
 from coord.protocol.parts import PartReaders
 from coord.store import part
@@ -21,8 +21,7 @@ _SPARSE_SHARE = 0.5
 _TIGHT_SHARE = 0.85
 
 
-@attrs.frozen
-class SavedPage:
+class SavedPage(msgspec.Struct, frozen=True):
     """A page whose blocks are all on disk, and the part with their summaries."""
 
     page: Page
@@ -43,15 +42,14 @@ def block_bytes(page: Page) -> Counter[int]:
     return sizes
 
 
-@attrs.define
-class Inventory:
+class Inventory(msgspec.Struct):
     """The parts of one snapshot."""
 
-    pages: dict[int, SavedPage] = attrs.Factory(dict)
+    pages: dict[int, SavedPage] = msgspec.field(default_factory=dict)
     """By the identity of the page, which is replaced whenever it changes."""
-    groups: dict[bytes, Part] = attrs.Factory(dict)
+    groups: dict[bytes, Part] = msgspec.field(default_factory=dict)
     """Groups of unpacked keys, by a hash of their names and revisions."""
-    used_bytes: Counter[int] = attrs.Factory(Counter)
+    used_bytes: Counter[int] = msgspec.field(default_factory=Counter)
     """By file."""
 
     def add(self, used: Part) -> Part:

@@ -11,7 +11,7 @@ the report names the keys on both sides of the loss.
 
 from collections.abc import Iterable, Iterator, Sequence
 
-import attrs
+import msgspec
 
 from coord.protocol.expansion import expand
 from coord.protocol.model import Cause, KeyValue
@@ -24,8 +24,7 @@ from coord.store.part import Part, bytes_of
 from coord.store.spans import high_of, prefix_end
 
 
-@attrs.frozen
-class LostKeys:
+class LostKeys(msgspec.Struct, frozen=True):
     """Some keys from `first` to `last`; keys of other blocks between them are not affected."""
 
     first: bytes

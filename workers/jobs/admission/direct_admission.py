@@ -18,7 +18,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, cast
 
 import msgspec
-from attrs import frozen
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode
@@ -80,8 +79,7 @@ class _Terms(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return min(max(half_ms, REPORT_MS_MIN), REPORT_MS_MAX)
 
 
-@frozen
-class _Rule:
+class _Rule(msgspec.Struct, frozen=True):
     """A rule as last read; `terms` is None if only the steward can judge it."""
 
     revision: int

@@ -26,7 +26,8 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-from attrs import define, field, frozen
+import msgspec
+from attrs import define
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode
@@ -62,8 +63,7 @@ def accepted_work() -> Iterator[None]:
         _is_accepted.reset(token)
 
 
-@frozen
-class _Demand:
+class _Demand(msgspec.Struct, frozen=True):
     """The room that one new job needs in its queue."""
 
     queue: str
@@ -71,14 +71,13 @@ class _Demand:
     unique: str = ""
 
 
-@define
-class _Measurement:
+class _Measurement(msgspec.Struct):
     """The usage of a quota, and what this producer has added since."""
 
     usage: Usage
     number: int
     fresh_ms: range
-    added: Usage = field(factory=Usage)
+    added: Usage = msgspec.field(default_factory=Usage)
 
     def is_ample(self, quota: Quota, extra: Usage) -> bool:
         """Tell whether so much room is left that `extra` fits without a new measurement."""

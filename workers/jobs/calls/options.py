@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, get_args
 
 import attrs
 import msgspec
-from attrs import field, frozen
+from attrs import field
 
 from coord.aliases import ALIAS, Aliases, Duration, alias_of, aliased, resolved_names, unit_of
 from coord.errors import ErrorCode, Misuse, error_from
@@ -128,8 +128,7 @@ def _to_order(value: Order | str | None) -> Order | None:
     return value if value is None or isinstance(value, Order) else Order(value)
 
 
-@frozen
-class Option:
+class Option(msgspec.Struct, frozen=True):
     """The documentation, validation and command-line flag of one job option.
 
     Attributes:

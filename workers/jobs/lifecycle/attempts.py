@@ -18,7 +18,7 @@ The events are `claimed`, `started`, `progressed`, `lost`, `crashed` and `ended`
 job as it has to be stored afterwards.
 """
 
-from attrs import frozen
+import msgspec
 from msgspec.structs import replace
 
 from coord.protocol.limits import VALUE_BYTES_MAX
@@ -34,8 +34,7 @@ CRASHED_IN_COMPANY = "its process crashed with other jobs in it; not counted"
 MAY_HAVE_BEGUN = "a worker that was lost may have begun it"
 
 
-@frozen
-class Claimed:
+class Claimed(msgspec.Struct, frozen=True):
     """A job that was just claimed.
 
     Attributes:

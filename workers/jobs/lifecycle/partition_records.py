@@ -34,7 +34,6 @@ they could delete the newer data.
 from enum import Enum
 
 import msgspec
-from attrs import frozen
 
 from coord.client import ops
 from coord.protocol.requests import DeleteRange, Put, TxnOp
@@ -55,8 +54,7 @@ class PartitionState(Enum):
     FAILED = "failed"  #: dead or expired
 
 
-@frozen
-class PartitionKeys:
+class PartitionKeys(msgspec.Struct, frozen=True):
     """The keys for the partitions of one queue."""
 
     prefix: bytes

@@ -20,7 +20,7 @@ import logging
 from collections.abc import Iterable
 from contextlib import suppress
 
-from attrs import frozen
+import msgspec
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, Refused
@@ -54,8 +54,7 @@ def build_filling_read(places: Places, queue: str, revision: int = 0) -> Range:
     )
 
 
-@frozen
-class CallKeys:
+class CallKeys(msgspec.Struct, frozen=True):
     """The keys with which calls of `enqueue_many` and the batch gates of one queue take turns."""
 
     places: Places
@@ -80,8 +79,7 @@ class CallKeys:
         return self._prefix + b"gate-" + name.encode()
 
 
-@frozen
-class FillStatus:
+class FillStatus(msgspec.Struct, frozen=True):
     """Whether stages or `enqueue_many` calls are still adding jobs to a queue.
 
     Attributes:

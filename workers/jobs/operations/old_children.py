@@ -30,7 +30,8 @@ from contextlib import suppress
 from functools import partial
 from itertools import compress
 
-from attrs import evolve, frozen
+import msgspec
+from attrs import evolve
 from msgspec.structs import replace
 
 from coord.client import ops
@@ -65,8 +66,7 @@ _RECORDED_BYTES_MAX = 1_024  # larger jobs leave shorter outcomes, so that all f
 _REQUESTS_PER_LIST = 20  # nested lists share the length limit of the enclosing transaction
 
 
-@frozen
-class OldChild:
+class OldChild(msgspec.Struct, frozen=True):
     """A waiting job that a new run replaces, and the conditions that it is still as checked."""
 
     found: JobStatus

@@ -4,7 +4,7 @@ The jobs of a `latest_wins` partition share an order key, so their first attempt
 never overlap. This module has the other half of the rule: only the newest job may run again.
 """
 
-from attrs import frozen
+import msgspec
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
@@ -18,8 +18,7 @@ from coord.workers.jobs.lifecycle.partition_records import PartitionState, dupli
 PAGE_RECORDS = 1_000
 
 
-@frozen
-class PartitionPosition:
+class PartitionPosition(msgspec.Struct, frozen=True):
     """Where a job stands among the jobs of its partition.
 
     Attributes:

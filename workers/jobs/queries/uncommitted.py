@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from weakref import ref
 
-from attrs import frozen
+import msgspec
 
 from coord.errors import Misuse
 lazy from coord.workers.jobs.calls.new_job import NewJob
@@ -20,8 +20,7 @@ _AFTER_COMMIT = (
 )
 
 
-@frozen(eq=False)
-class _HeldCall:
+class _HeldCall(msgspec.Struct, frozen=True, eq=False):
     row_id: str
     target: str
     schedule: str

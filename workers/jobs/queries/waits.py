@@ -17,7 +17,7 @@ from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
 from itertools import islice
 
-from attrs import define
+import msgspec
 
 from coord.client.concurrency.shield import outlasting
 from coord.client.ops import key_after
@@ -158,8 +158,7 @@ def unreadable(job_id: JobId) -> Refused:
 #
 # In bulk, a watch per job would cost the cluster more than the jobs themselves. So jobs that were
 # enqueued next to each other share the watch of their range, which has no job of another program.
-@define(eq=False)
-class _Watch:
+class _Watch(msgspec.Struct, eq=False):
     """The watch of a range, and those of its items that are still expected."""
 
     items: set[bytes]

@@ -3,7 +3,7 @@
 from contextlib import AbstractContextManager
 from typing import Protocol
 
-from attrs import define
+import msgspec
 
 from coord.client.concurrency.shield import outlasting
 from coord.workers.child_protocol import Loaded
@@ -47,8 +47,7 @@ class CandidatePool(Protocol):
         """
 
 
-@define
-class Candidate:
+class Candidate(msgspec.Struct):
     """A new child and, with preloading, the server that has forked it."""
 
     child: ChildProcess | None = None

@@ -6,7 +6,7 @@ INTERVAL_S. Each recycling doubles that interval for the child's place, until th
 there. A *place* is a `process_index()`, which the successor inherits.
 """
 
-from attrs import define
+import msgspec
 
 from coord.workers.child_protocol import Failed, Finished, Outcome
 from coord.workers.worker.held_call import HeldCall
@@ -18,8 +18,7 @@ INTERVAL_S_MAX = 3600.0  # a child that breaks late in a long outage must still 
 FORGET_S = 7200.0  # longer than any default backoff
 
 
-@define(eq=False)
-class Streak:
+class Streak(msgspec.Struct, eq=False):
     """The failures of one function in one place since its last success there.
 
     Attributes:

@@ -25,7 +25,7 @@ A cancellation and a hard or total limit end the wait as they end a running job.
 
 from enum import Enum, auto
 
-from attrs import frozen
+import msgspec
 
 from coord.workers.child_protocol import Leftover
 from coord.workers.worker.settings import PoolSettings
@@ -42,8 +42,7 @@ class Action(Enum):
     RELEASE = auto()
 
 
-@frozen(kw_only=True)
-class WaitingAttempt:
+class WaitingAttempt(msgspec.Struct, frozen=True, kw_only=True):
     """An attempt that is waiting for its work.
 
     Attributes:

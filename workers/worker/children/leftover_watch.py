@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Sequence
 
-from attrs import define
+import msgspec
 
 from coord.process.event_log import EventLog
 from coord.workers.child_protocol import (
@@ -29,8 +29,7 @@ DEFER_S_MAX = 300.0  # half of `stopper.RETIRE_S_MAX`, so that the child's last 
 log = EventLog("workers")
 
 
-@define
-class _Wait:
+class _Wait(msgspec.Struct):
     """The state of one attempt's wait for its leftover work."""
 
     child: ChildProcess

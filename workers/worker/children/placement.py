@@ -5,7 +5,7 @@ import heapq
 from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 
-from attrs import frozen
+import msgspec
 
 from coord.workers.child_protocol import (
     Loaded,
@@ -49,8 +49,7 @@ def is_used_up(child: ChildProcess, settings: PoolSettings) -> bool:
     return 0 < settings.jobs_per_child_max <= child.ended + len(child.assigned)
 
 
-@frozen
-class Placement:
+class Placement(msgspec.Struct, frozen=True):
     """Distributes jobs among the children that run one job at a time."""
 
     run_times: RunTimes

@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
-from attrs import Factory, define
+import msgspec
 
 from coord.client.retrying import until_answered
 from coord.process.event_log import EventLog
@@ -47,8 +47,7 @@ REMEMBERED_MAX = 1_000  # streaks, and offered jobs
 log = EventLog("workers")
 
 
-@define
-class _Streak:
+class _Streak(msgspec.Struct):
     """The failures of one function in one queue since its last success here.
 
     Attributes:
@@ -62,7 +61,7 @@ class _Streak:
         left: how many jobs were left to other workers in this tick.
     """
 
-    watched: dict[JobId, None] = Factory(dict)
+    watched: dict[JobId, None] = msgspec.field(default_factory=dict)
     is_failing: bool = False
     evidence: int = 0
     is_sick: bool = False

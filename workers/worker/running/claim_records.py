@@ -12,7 +12,7 @@ as an attempt.
 import asyncio
 from collections.abc import Callable, Sequence
 
-from attrs import Factory, define
+import msgspec
 from msgspec.structs import replace
 
 from coord.client import ops
@@ -37,14 +37,13 @@ RECORDS_BYTES_MAX = 256 * 1024
 log = EventLog("workers")
 
 
-@define
-class _Record:
+class _Record(msgspec.Struct):
     """A new value for a claim, with the callbacks that wait until it is written."""
 
     value: bytes
     is_sent: bool = False
     is_in_doubt: bool = False
-    callbacks: list[Callable[[], None]] = Factory(list)
+    callbacks: list[Callable[[], None]] = msgspec.field(default_factory=list)
 
 
 class ClaimRecords:

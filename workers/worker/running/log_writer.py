@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from attrs import frozen
+import msgspec
 
 from coord.client import ops
 from coord.client.retrying import until_answered
@@ -32,8 +32,7 @@ WARNING_INTERVAL_MS = 60_000
 log = EventLog("workers")
 
 
-@frozen
-class _Page:
+class _Page(msgspec.Struct, frozen=True):
     held: HeldJob
     started_unix_ms: int
     put: Put

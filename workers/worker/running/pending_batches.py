@@ -29,7 +29,7 @@ longer than `wait`. While a fair limit is delaying jobs, it waits a moment for t
 
 from collections.abc import Callable
 
-from attrs import Factory, define
+import msgspec
 
 from coord.workers.jobs.fleet.functions import Batching
 from coord.workers.jobs.job import Job
@@ -45,8 +45,7 @@ Key = tuple[str, str, int, int]
 """What the jobs of a call share: queue, function, soft limit, hard limit."""
 
 
-@define(eq=False)
-class PendingBatch:
+class PendingBatch(msgspec.Struct, eq=False):
     """The jobs that wait for one call.
 
     Attributes:
@@ -69,7 +68,7 @@ class PendingBatch:
     filled_unix_ms: int = 0
     taken: int = 0
     size_bytes: int = 0
-    jobs: dict[HeldJob, None] = Factory(dict)
+    jobs: dict[HeldJob, None] = msgspec.field(default_factory=dict)
 
     @property
     def queue(self) -> str:
