@@ -4,7 +4,8 @@ An operator cancels jobs at any depth, also from inside a running job, and later
 
 - The counts of the root add up, and agree with the jobs that exist and with those that have run.
 - No spawned job starts after the cancellation of an ancestor has returned, until it is resumed.
-  This includes jobs with unique keys, unless the operator has enqueued them too.
+  This includes jobs with unique keys, unless the operator has enqueued them too. Then their
+  descendants also pass the stops above them.
 - No job is stopped if the operator has enqueued it too, or if only functions with undos were
   cancelled above it.
 - Each node has one job, which does not start again after its success was stored.
@@ -86,11 +87,8 @@ class _Story(SeededStory):
         self._grow((), is_child=False)
         self._variety = random.Random(f"variety {seed}")
         for node in self._nodes:
-            # The spawns of a job with a key would begin a family of their own.
-            is_spawned_leaf = node.ancestors and not (
-                node.is_child or node.spawns or node.is_durable
-            )
-            node.has_key = bool(is_spawned_leaf) and self._variety.random() < 0.4
+            is_plain_spawn = bool(node.ancestors) and not (node.is_child or node.is_durable)
+            node.has_key = is_plain_spawn and self._variety.random() < 0.4
             node.has_undo = bool(node.children) and self._variety.random() < 0.4
 
         @self.app.job(name="plain", limits=["provider"], max_attempts=50)
@@ -155,7 +153,7 @@ class _Story(SeededStory):
             self._violations.append(f"node {number} has the jobs {node.job_id} and {job_id}")
         if node.has_succeeded and not node.is_durable:  # which the kit replays as a check
             self._violations.append(f"node {number} runs again after its success")
-        is_stopped = not self._stopped.isdisjoint(node.ancestors)
+        is_stopped = not self._stopped.isdisjoint(self._list_stoppers(node))
         is_resumed = not self._resumed.isdisjoint((*node.ancestors, number))
         if is_stopped and not (is_resumed or node.is_child or node.is_joined or is_replay):
             self._violations.append(f"node {number} starts after the stop of {self._stopped}")
@@ -163,6 +161,11 @@ class _Story(SeededStory):
         if not is_replay:
             self._note("start", number)
         return node
+
+    def _list_stoppers(self, node: _Node) -> tuple[int, ...]:
+        """Return the ancestors from the nearest one that the operator has joined."""
+        joined = (index for index, it in enumerate(node.ancestors) if self._nodes[it].is_joined)
+        return node.ancestors[max(joined, default=0) :]
 
     def _finish(self, node: _Node, ctx: Context) -> None:
         if node.is_broken:
@@ -256,7 +259,8 @@ class _Story(SeededStory):
             node = self._nodes[int(str(status.args["number"]))]
             states[node.number] = status.state
             is_stopped = status.ending and status.ending.cause_code == cause_codes.RUN_STOPPED
-            if is_stopped and (node.is_joined or self._ever_stopped.isdisjoint(node.ancestors)):
+            is_spared = node.is_joined or self._ever_stopped.isdisjoint(self._list_stoppers(node))
+            if is_stopped and is_spared:
                 self._violations.append(f"node {node.number} is stopped, but was to be spared")
         for number, state in states.items():
             node = self._nodes[number]
