@@ -89,6 +89,7 @@ def test_a_paused_half_sent_row_with_a_new_date_and_text_goes_to_the_rest(
         day = f"{now + timedelta(days=2):%F}"
         sheets.preview(f"{day};12:00;Green tea for 3.90;all")
         page.choose("[name=source]", "0")  # a new version
+        page.click("#conflicts button", "Use file")  # a colleague has created it
         page.wait_for(".changes h2", "0 to create, 1 to change")
 
         sheets.preview(f"{day};12:00;Green tea for 2.90;all")
@@ -97,7 +98,7 @@ def test_a_paused_half_sent_row_with_a_new_date_and_text_goes_to_the_rest(
         assert not page.shows("button", "Apply")
         assert faults(page, axe) == []
         page.choose("#pairs select", name)
-        page.click("#conflicts button", "Use file")  # a colleague has created it
+        page.click("#conflicts button", "Use file")
         page.wait_for(".changes", "only to the rest, and not to the 2 recipients")
         page.wait_for(".changes", "It stays paused")
         assert not page.shows("main", name)

@@ -161,7 +161,7 @@ export const sentence = (text) =>
 export const hasVariants = (group) => group.message !== group.text && group.dead + group.retrying > 1;
 
 // The rules of `schedule_labels.py`.
-const DERIVED_NAME = /(-(?!\d{8})|\d\d-\d\d-\d{4}-\d\d-\d\d.*-)[0-9a-f]{8}(-\d+)?$/;
+const DERIVED_NAME = /(-(?!\d{8})|(\d\d-\d\d-\d{4}-\d\d-\d\d|\d{4}-\d\d-\d\d-\d\d-\d\d).*-)[0-9a-f]{8}(-\d+)?$/;
 const LABEL_CHARS_MAX = 60;
 
 /** A schedule's title, or else its name. The start of its message replaces a name that an import has derived. */

@@ -132,10 +132,12 @@ class EditGuard:
             f"{describe_edit(last_change, verb)}, and {file} has a different {labels(disputed)}"
         )
         kept_names = with_whole_groups(disputed, self.kind.groups(present_fields, new_fields))
-        current = present  # if the file's other changes do not fit the kept values
+        current = present  # if the file has no other changes, or they do not fit the kept values
         open_base = None
         with suppress(Misuse):
-            current = with_fields(self.kind, by_default, present_fields, kept_names)
+            # A rebuilt schedule can differ in its bookkeeping, which would count as a change.
+            if changed_names.difference(kept_names):
+                current = with_fields(self.kind, by_default, present_fields, kept_names)
             next_base = merged.open_base if merged.conflict else from_row
             open_base = next_base and with_fields(self.kind, next_base, present_fields, kept_names)
         return evolve(

@@ -5,9 +5,10 @@ import re
 from coord.workers.schedules.message import text_of
 from coord.workers.schedules.schedule import Schedule
 
-# Eight digits are more likely a date or a customer's number, unless a time and a date precede them.
-# `format.js` has this rule too.
-_DERIVED_NAME = re.compile(r"(.*-(?!\d{8})|.*\d\d-\d\d-\d{4}-\d\d-\d\d.*-)[0-9a-f]{8}(-\d+)?")
+# Eight digits are more likely a date or a customer's number, unless a time and a date precede them,
+# in either order. `format.js` has this rule too.
+_TIME_AND_DATE = r"(\d\d-\d\d-\d{4}-\d\d-\d\d|\d{4}-\d\d-\d\d-\d\d-\d\d)"
+_DERIVED_NAME = re.compile(rf".*(-(?!\d{{8}})|{_TIME_AND_DATE}.*-)[0-9a-f]{{8}}(-\d+)?")
 _TEXT_CHARS_MAX = 60
 
 

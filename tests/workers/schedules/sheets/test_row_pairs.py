@@ -7,8 +7,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from coord.errors import Misuse
-from coord.workers import App, Kit
+from coord.workers import App, Kit, ScheduleStore
 from coord.workers.schedules.schedule import Edit, decode, encode
+from coord.workers.schedules.sheets.overwritten_edits import Importer
 from coord.workers.schedules.sheets.schedule_labels import is_derived_name
 from coord.workers.schedules.sheets.times import when_cells
 
@@ -184,6 +185,24 @@ def test_every_derived_name_is_recognizable(store):
     load(store, *rows, name_from=["Message"])
     assert all(map(is_derived_name, store.names()))
     assert load(store, *rows, name_from=None).unchanged == 100
+
+
+@pytest.mark.parametrize("stem", ["09-00-2031-03-04", "2031-03-04-21-00"])
+def test_a_name_that_an_earlier_release_has_derived_from_a_time_is_recognizable(stem):
+    assert is_derived_name(f"{stem}-12345678")
+    assert not is_derived_name("customer-12345678")
+
+
+def test_a_conflict_that_is_kept_changes_nothing(store):
+    async def load_without_the_application():  # which leaves the arguments unchecked
+        bare_store = ScheduleStore((await app.store()).job_space)
+        data = b"Send date,Send time,args.text\n2031-03-04,09:00,Tea"
+        layout = {"source": "plan", "job": "push", "name_from": ["Send date", "Send time"]}
+        await bare_store.apply_plan(await bare_store.plan_import(data, **layout), by="bob")
+
+    app.wait(load_without_the_application())
+    plan = preview(store, "10:00,Tea", _importer=Importer(is_person=True))
+    assert (len(plan.conflicts), plan.changes) == (1, ())
 
 
 def test_a_move_can_be_undone(store):
