@@ -46,7 +46,11 @@ from coord.workers.schedules.manual_runs.single_run import RepairLine, RestLine,
 from coord.workers.schedules.message import text_of
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import Backfill, Schedule
-from coord.workers.schedules.scheduler.corrections import count_reached, find_correction
+from coord.workers.schedules.scheduler.corrections import (
+    count_reached,
+    find_correction,
+    with_corrected_runs,
+)
 from coord.workers.schedules.scheduler.runs import RunRecord
 from coord.workers.schedules.scheduler.spawned_jobs import find_resumable_run
 from coord.workers.schedules.scheduler.unfinished_runs import runs_up_to
@@ -163,7 +167,9 @@ async def plan_run(store: ScheduleStore, name: str, **options: Any) -> Plan:
         remarks += [f"finished jobs do not run again: {run.progress}" for run in repeated]
     else:  # `plan_run` warns about a run that has not succeeded
         remarks += [
-            describe_repeat(run, run.progress)
+            describe_repeat(
+                run, await with_corrected_runs(store.job_space, name, run.number, run.progress)
+            )
             for run in repeated
             if run.progress and run.state == "done"
         ]

@@ -77,6 +77,10 @@ class Kind[T](ABC):
     def check_comparable(self, stored: T, declared: T) -> None:  # noqa: B027
         """Raise Misuse if this process cannot tell how two versions differ."""
 
+    async def find_blocked_fields(self, stored: T, new: T) -> Collection[str]:
+        """Return the fields whose change needs a person's decision, and so becomes a conflict."""
+        return ()
+
     async def read_manual_switches(self, name: str, stored: T) -> Callable[[T], T] | None:
         """Return a function that applies the switches which people have set; None without any.
 

@@ -85,6 +85,7 @@ def plan[T](
     record: LastDeclared | None,
     removed: T | None = None,
     restore_switches: Callable[[T], T] | None = None,
+    blocked: Collection[str] = (),
 ) -> Plan[T]:
     """Return what a declaration changes, given the stored definition and the last declaration.
 
@@ -92,7 +93,8 @@ def plan[T](
     the last declaration, which is the base of the three-way merge.
 
     If the declaration restores the version `removed`, that version's pause and skips are kept.
-    `restore_switches` is the result of `Kind.read_manual_switches`.
+    `restore_switches` is the result of `Kind.read_manual_switches`, and `blocked` that of
+    `Kind.find_blocked_fields`.
     """
     kind = definition.kind
     declared = definition.value
@@ -100,6 +102,10 @@ def plan[T](
         kind.check_comparable(stored, declared)
     base = kind.decode(record.value) if record else None
     value, conflicts = _merge_definition(definition, base, stored)
+    if blocked and stored is not None and value is not None:
+        kept = {name: field for name, field in kind.fields(stored).items() if name in blocked}
+        value = kind.build(definition.name, {**kind.fields(value), **kept})
+        conflicts.update(blocked)
     if removed is not None and value is not None:
         value = _overwrite_stored(definition, removed)
     changes_held_switch = False

@@ -13,6 +13,7 @@ import unicodedata
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -247,7 +248,8 @@ class Reconciler:
             base = record or await _infer_record(definition, stored)
         earlier_versions = await kind.versions(name) if source and stored is None else []
         restore_switches = None if stored is None else await kind.read_manual_switches(name, stored)
-        planned = plan(
+        make_plan = partial(
+            plan,
             definition=definition,
             source=source,
             stored=stored,
@@ -255,6 +257,14 @@ class Reconciler:
             removed=earlier_versions[-1] if earlier_versions else None,
             restore_switches=restore_switches,
         )
+        planned: Plan[T] = make_plan()
+        # A refusal would fail a whole deployment, so only an explicit request gets one.
+        is_explicit = definition.overwrite or definition.recreates
+        if planned.change.action == "change" and not is_explicit:
+            assert stored is not None
+            assert planned.value is not None
+            if blocked := await kind.find_blocked_fields(stored, planned.value):
+                planned = make_plan(blocked=blocked)
         # These conditions prevent overwriting a manual edit that is made after the read.
         compare = [ops.modified(key, "==", kv.mod_revision if kv else 0) for key, kv in kvs.items()]
         txn = PendingTxn((), ())

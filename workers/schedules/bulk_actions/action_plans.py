@@ -49,11 +49,16 @@ from coord.workers.schedules.edits.history import (
 from coord.workers.schedules.edits.kind import ScheduleKind
 from coord.workers.schedules.edits.occurrence_edits import OccurrenceEditor
 from coord.workers.schedules.edits.occurrence_status import read_series
-from coord.workers.schedules.edits.repeated_sends import describe_next_send, due_of_single_push
+from coord.workers.schedules.edits.repeated_sends import (
+    describe_next_send,
+    due_of_single_push,
+    find_halted_push,
+    is_same_push,
+)
 from coord.workers.schedules.manual_runs.lookup import known_schedule
 from coord.workers.schedules.manual_runs.overdue import STEWARD_DELAY_MS
 from coord.workers.schedules.manual_runs.run_arguments import Day, span
-from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
+from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange, Rescheduled
 from coord.workers.schedules.pauses import gaps, stops
 from coord.workers.schedules.schedule import FOR_GOOD, Once, Schedule, ScheduleState
 from coord.workers.schedules.scheduler.pending_intervals import count_waiting
@@ -77,6 +82,7 @@ class Planned:
         warnings: effects that the editor probably did not intend.
         repeats: whether an occurrence that has run would run again; see `next_period`.
         sends_to: who gets a partly sent push at its new time; "" for any other edit.
+        changes_recipients: whether the edit changes only `sends_to`.
         left: why the schedule is left unchanged; "" if it is not.
         error: why the change cannot be made; None if it can.
         restores: for an undo, the number of the restored version; 0 if there was no schedule.
@@ -115,6 +121,7 @@ class Planned:
     resumes: bool = False
     skipped_unix_ms: int = 0
     sends_to: Literal["", "rest", "everybody"] = ""
+    changes_recipients: bool = False
 
     @property
     def is_change(self) -> bool:
@@ -130,8 +137,8 @@ class Planned:
         A revision is not enough, because a time that passes edits nothing. The times of
         `occurrences` are left out, because those of a frequent schedule differ every moment.
         """
-        has_effect = self.is_change or self.withdraws or self.what in ("pause", "run", "stop runs")
-        if self.error or not has_effect:
+        has_effect = self.is_change or self.withdraws or self.changes_recipients
+        if self.error or not (has_effect or self.what in ("pause", "run", "stop runs")):
             return ()
         if self.skipped_unix_ms:
             return (self.what, self.skipped_unix_ms)
@@ -205,6 +212,11 @@ class Planner:
         if history and history[-1].edit.what == "remove":  # and not the undo of its creation
             warnings.append(f"{describe_edit(history[-1], 'removed')}; this brings it back")
             previous = last_schedule(history)
+            # By default a one-time rule starts from the beginning, but this is the same push.
+            if next_period is None and previous and is_same_push(previous, new):
+                series = await read_series(self.context.job_space, previous)
+                if await find_halted_push(self.context.job_space, series, new):
+                    next_period = True
         if previous is not None and keeps_stops:
             if plan.resumes:
                 pauses = await self._read_active_pauses(await self._read_history(plan.name))
@@ -221,6 +233,16 @@ class Planner:
         warnings += plan.warnings
         await self.context.check_storable(old, there(plan.after, plan.name), warnings.append)
         return evolve(plan, warnings=tuple(warnings))
+
+    async def edit(self, plan: Planned, change: Change, *, next_period: bool | None) -> Planned:
+        """Plan the edit of one schedule. If it has only `next_period`, that chooses recipients."""
+        plan = await self.update(plan, change, next_period=next_period, keeps_stops=False)
+        if plan.is_change or plan.after is None or next_period is None:
+            return plan
+        effect = await self.context.choose_recipients(plan.after, again=not next_period)
+        if effect.next_send is None:
+            return plan
+        return evolve(_with_effect(plan, effect), changes_recipients=True)
 
     async def _end_pauses_of_sheet(
         self, schedule: Schedule, source: str
@@ -513,17 +535,7 @@ class Planner:
     ) -> Planned:
         """Return the plan with `new` as it would be stored, and its effect on occurrences."""
         effect = await self.context.reschedule(plan.before, as_meant(new), next_period=next_period)
-        to = effect.next_send.to if effect.next_send else ""
-        sends_to = "" if to == "rest_if_stopped" else to
-        return evolve(
-            plan,
-            after=effect.schedule,
-            warnings=effect.warnings,
-            repeats=bool(effect.repeats_in or sends_to),
-            sends_to=sends_to,
-            occurrences=effect.changes,
-            next_period=next_period,
-        )
+        return evolve(_with_effect(plan, effect), next_period=next_period)
 
     async def _undo_gaps(self, plan: Planned, history: Sequence[Version], index: int) -> Planned:
         """Plan to revert the skips and moves of the edit `history[index]`."""
@@ -590,6 +602,19 @@ class Planner:
             if not was_undone:
                 pauses.append(pause)
         return pauses
+
+
+def _with_effect(plan: Planned, effect: Rescheduled) -> Planned:
+    to = effect.next_send.to if effect.next_send else ""
+    sends_to = "" if to == "rest_if_stopped" else to
+    return evolve(
+        plan,
+        after=effect.schedule,
+        warnings=effect.warnings,
+        repeats=bool(effect.repeats_in or sends_to),
+        sends_to=sends_to,
+        occurrences=effect.changes,
+    )
 
 
 def _due_to_skip(schedule: Schedule, due: Day | None, now_unix_ms: int) -> int:

@@ -72,6 +72,7 @@ class ActionWork:
                 until_unix_ms=plan.until_unix_ms, withdraws=plan.withdraws, imported=plan.imported,
                 next_period=plan.next_period, guards=plan.guards, source=plan.source,
                 row_key=plan.row_key, sends_again=plan.sends_to == "everybody",
+                changes_recipients=plan.changes_recipients,
             )  # fmt: skip
             with suppress(ScheduleChanged):
                 revision = await context.put(name, author, plan.after, plan.revision)

@@ -116,8 +116,9 @@ class EditAuthor:
 
     If there is neither author nor user, the edit is signed with the process's user and machine.
     `next_period` is as for `ScheduleStore.edit`, and `sends_again` tells whether the editor chose
-    to send a partly sent push to everybody. `guards` are the conditions under which the edit was
-    decided; if one fails, the edit raises ScheduleChanged.
+    to send a partly sent push to everybody. With `changes_recipients`, the edit changes only that
+    choice. `guards` are the conditions under which the edit was decided; if one fails, the edit
+    raises ScheduleChanged.
     """
 
     what: str
@@ -132,6 +133,7 @@ class EditAuthor:
     rolls_back: str = ""
     next_period: bool | None = False
     sends_again: bool = False
+    changes_recipients: bool = False
     is_person: bool = False  # set by `with_user`
     guards: tuple[Compare, ...] = ()
     source: str | None = None
@@ -300,6 +302,32 @@ class EditContext:
         """
         return await self._reschedule(old, new, None, next_period, sends_again=next_period is False)
 
+    async def choose_recipients(
+        self, schedule: Schedule, *, again: bool, state: ScheduleState | None = None
+    ) -> Rescheduled:
+        """Return the effect of choosing everybody, or the rest, for a push that has its new time.
+
+        Its `next_send` is None if there is no such push, or if that is the choice already.
+
+        Raises:
+            Refused: the push cannot be sent only to the rest.
+        """
+        if not (due := due_of_single_push(schedule)):
+            return Rescheduled(schedule)
+        job_space = self.job_space
+        series = await read_series(job_space, schedule, state)
+        pending = series.state._next_send_for(due)
+        if pending is None or due <= series.now_unix_ms or (pending.to == "everybody") == again:
+            return Rescheduled(schedule)
+        next_send = await decide_next_send(job_space, series, schedule, again=again)
+        if not again and (push := await find_halted_push(job_space, series, schedule)):
+            warnings = [await describe_rest(job_space, schedule.name, push, _SEND_AGAIN)]
+        else:
+            upcoming = series.identities.latest.values()
+            runs = await find_repeated_runs(job_space, series, schedule, upcoming)
+            warnings = [*starmap(describe_repeat, runs)]
+        return Rescheduled(schedule, warnings=tuple(warnings), next_send=next_send)
+
     async def _reschedule(
         self,
         old: Schedule | None,
@@ -383,10 +411,10 @@ class EditContext:
 
         A repeated pause or skip records that a second party wants it. Otherwise an undo or a
         release would end a stop that somebody else has also requested. An import likewise records
-        its row.
+        its row, and a new choice of recipients is stored.
         """
         if author.what not in ("pause", "skip"):
-            return bool(author.withdraws or author.source is not None)
+            return bool(author.withdraws or author.source is not None or author.changes_recipients)
         history = await read_history(self.client, self.places, name)
         pauses = pauses_in_force(history, self.timer.now_unix_ms())
         if author.what == "pause" and any(pause.is_declared for pause in pauses):
@@ -446,8 +474,11 @@ class EditContext:
         next_send = old_state._next_send if old_state else None
         if new is not None and old_state is not None:
             # Reschedule with the guarded state, because a run may have started since the preview.
-            effect = await self._reschedule(
-                old, new, old_state, author.next_period, sends_again=author.sends_again
+            again = author.sends_again
+            effect = await (
+                self.choose_recipients(new, again=again, state=old_state)
+                if author.changes_recipients
+                else self._reschedule(old, new, old_state, author.next_period, sends_again=again)
             )
             new = effect.schedule
             next_send = await self._select_next_send(old, effect, next_send)

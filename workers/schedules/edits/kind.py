@@ -27,6 +27,7 @@ from coord.workers.schedules.edits.edits import (
 )
 from coord.workers.schedules.edits.history import pauses_in_force, read_history
 from coord.workers.schedules.edits.input_checks import check_own_input
+from coord.workers.schedules.edits.repeated_sends import UnknownRecipients, is_same_push
 from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args, without_declared_retry
 from coord.workers.schedules.older_defaults import with_older_defaults
 from coord.workers.schedules.pauses.stops import with_pause
@@ -180,6 +181,20 @@ class ScheduleKind(Kind[Schedule]):
         ):
             detail = f"schedule {stored.name} has encoded arguments, which would become plain text"
             raise Misuse(f"{detail}; name its application with -A")
+
+    async def find_blocked_fields(self, stored: Schedule, new: Schedule) -> Collection[str]:
+        """Block the new time of a partly sent push whose recipients are unknown, with a warning."""
+        try:
+            if is_same_push(stored, new):
+                await self.context.reschedule(stored, new)
+        except UnknownRecipients as error:
+            warning = (
+                f"its new time is not applied, because {error.reason}. Continue its last run, or "
+                f"send it to everybody with `coord schedule set {new.name} --at TIME --send-again`"
+            )
+            report_warnings(new.name, [warning], None)
+            return "at", "zone"
+        return ()
 
     async def read_manual_switches(
         self, name: str, stored: Schedule

@@ -26,6 +26,7 @@ from coord.workers.schedules.scheduler.corrections import (
     count_reached,
     read_last_push,
     why_recipients_unknown,
+    with_corrected_runs,
 )
 from coord.workers.schedules.scheduler.runs import RunRecord, read_runs_of
 from coord.workers.schedules.scheduler.spawned_jobs import with_progress
@@ -161,10 +162,17 @@ async def find_repeated_runs(
         for fired in series.runs_of(occurrence.ran_unix_ms)[-1:]
     ]
     runs = await read_runs_of(job_space, schedule.name, series.schedule.rule.zone, fired_runs)
-    return [
-        (run, run.progress)
+    progresses = [
+        (run, await with_corrected_runs(job_space, schedule.name, run.number, run.progress))
         for run in await with_progress(job_space, schedule.name, runs)
-        if run.progress and 0 < run.progress.done < run.progress.total
+        if run.progress
+    ]
+    # A pause alone lets a push finish, which the person who has paused it may not expect.
+    seems_halted = due_of_single_push(schedule) and is_paused(series.schedule, series.now_unix_ms)
+    return [
+        (run, progress)
+        for run, progress in progresses
+        if progress.done and (progress.done < progress.total or seems_halted)
     ]
 
 

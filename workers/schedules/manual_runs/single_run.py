@@ -77,6 +77,7 @@ from coord.workers.schedules.schedule import (
 from coord.workers.schedules.scheduler.corrections import (
     build_correction,
     find_correction,
+    with_corrected_runs,
     with_recipients,
 )
 from coord.workers.schedules.scheduler.intervals import (
@@ -299,9 +300,10 @@ async def _decide_with_warnings(
         if (
             interval.is_for_now or interval.due_unix_ms == last.due_unix_ms
         ) and not interval._corrects:
-            return evolve(
-                decision, warnings=[describe_repeat(last, last.progress), *decision.warnings]
+            progress = await with_corrected_runs(
+                context.job_space, name, last.number, last.progress
             )
+            return evolve(decision, warnings=[describe_repeat(last, progress), *decision.warnings])
     return decision
 
 

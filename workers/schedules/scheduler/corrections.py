@@ -3,9 +3,10 @@
 The steward selects those recipients; see `jobs.operations.unsent_jobs`.
 """
 
+from collections.abc import Sequence
 from contextlib import aclosing
 
-from attrs import frozen
+from attrs import evolve, frozen
 from msgspec.structs import replace
 
 from coord.errors import Refused
@@ -48,12 +49,29 @@ async def read_last_push(job_space: JobSpace, name: str) -> LastPush | None:
 
 async def count_reached(job_space: JobSpace, name: str, fired: Fired) -> int:
     """Count the recipients that a run, and the runs that it corrects, have or may have reached."""
+    return await _count_reached(job_space, await _read_chain(job_space, name, fired.number))
+
+
+async def with_corrected_runs(
+    job_space: JobSpace, name: str, number: int, progress: RunProgress
+) -> RunProgress:
+    """Add to the progress of a run the recipients that the runs which it corrects have reached."""
+    earlier = await _count_reached(job_space, (await _read_chain(job_space, name, number))[1:])
+    return evolve(progress, done=progress.done + earlier, total=progress.total + earlier)
+
+
+async def _read_chain(job_space: JobSpace, name: str, number: int) -> list[str]:
+    """Return the families of a run and of the runs that it corrects, newest first."""
     fired_runs = await read_fired(job_space.client, job_space.places, name)
     corrections = {family_of(name, each): each.firing._corrects for each in fired_runs}
-    runs = [family_of(name, fired)]
-    while correction := corrections.get(runs[-1]):
+    runs = [family_of(name, each) for each in fired_runs if each.number == number]
+    while runs and (correction := corrections.get(runs[-1])):
         runs.append(correction.family)
-    progresses = filter(None, await read_progress(job_space, runs))
+    return runs
+
+
+async def _count_reached(job_space: JobSpace, runs: Sequence[str]) -> int:
+    progresses = filter(None, await read_progress(job_space, runs)) if runs else ()
     return sum(progress.done + progress.interrupted for progress in progresses)
 
 

@@ -86,6 +86,10 @@ _LOST_CHARACTERS = (
     "?? may stand for characters that were lost in saving; save the file as CSV UTF-8"
 )
 _SKIP_ENDS = "it was skipped, but is sent on its new date unless you skip it again"
+_NO_NEW_TIME = (
+    "an import sends a half-sent push to everybody only if it gives it a new time; to change an "
+    "earlier choice, use `coord schedule set {} --send-again`"
+)
 _DATE_ORDERS = {"dmy": "day/month/year", "mdy": "month/day/year"}
 
 
@@ -387,6 +391,8 @@ class SheetPlanner:
             plan = await self.actions.planner.update(
                 plan, lambda _: result.schedule, next_period=next_period
             )
+            if plan.name in for_everybody and not plan.sends_to:
+                plan = evolve(plan, warnings=(*plan.warnings, _NO_NEW_TIME.format(plan.name)))
             if plan.is_change or plan.withdraws or result.base or result.is_new_to_sheet:
                 return evolve(plan, imported=result.base)
             # The layout and the key are part of an edit, so an unchanged row must record new ones.
@@ -658,7 +664,9 @@ class SheetPlanner:
 
     def _describe_error(self, row: int, label: str, plan: Planned) -> BadRow:
         assert plan.error is not None
-        bad_row = BadRow(row, plan.name, _error_text(plan.error), label)
+        # The label identifies the row, and people have never seen a derived name.
+        text = _error_text(plan.error).removeprefix(f"schedule {plan.name!r}: ")
+        bad_row = BadRow(row, plan.name, text, label)
         if isinstance(plan.error, UnknownRecipients):
             # An import has its own option, so the remedy of a single edit does not apply.
             error = plan.error.reason if row else bad_row.error

@@ -17,6 +17,7 @@ from coord.workers.timetable.times import next_due
 PushState = Literal["upcoming", "half-sent", "unsent", "over"]
 """A push is "unsent" for a week after its time has passed without a run."""
 PAIRABLE: tuple[PushState, ...] = ("upcoming", "half-sent")
+RECENT_MS = 7 * DAY_MS
 _HALF_SENT = ("waiting", "running", "sending", "stopped", "cancelled")
 OVERDUE = "it is overdue, and is sent as soon as a worker runs, unless it is too late by then"
 
@@ -39,7 +40,7 @@ async def read_push_states(
             return "half-sent"
         if next_due(rule, now_unix_ms) or schedule.name in overdue:
             return "upcoming"
-        is_recent = isinstance(rule, Once) and next_due(rule, now_unix_ms - 7 * DAY_MS)
+        is_recent = isinstance(rule, Once) and next_due(rule, now_unix_ms - RECENT_MS)
         return "unsent" if is_recent and not last_runs else "over"
 
     states = await with_each(schedules, read)

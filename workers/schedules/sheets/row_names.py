@@ -16,12 +16,13 @@ from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.concurrently import AT_ONCE
 from coord.workers.schedules.edits.edits import EditContext
+from coord.workers.schedules.edits.repeated_sends import due_of_single_push
 from coord.workers.schedules.message import text_of
 from coord.workers.schedules.schedule import Schedule, SheetLayout
 from coord.workers.schedules.sheets.csv_file import text_cell
 from coord.workers.schedules.sheets.matching import MESSAGE_COLUMNS, MatchedTable, may_be_derived
 from coord.workers.schedules.sheets.ownership import ImportedRow, SheetRecords, names_by_key
-from coord.workers.schedules.sheets.pending_pushes import read_push_states
+from coord.workers.schedules.sheets.pending_pushes import RECENT_MS, read_push_states
 from coord.workers.schedules.sheets.row_pairs import (
     Pairing,
     Push,
@@ -145,7 +146,7 @@ class RowNamer:
         names |= pair_unchanged(changed, last_rows)
         changed = {number: row for number, row in changed.items() if number not in names}
         free -= {*names.values()}
-        pushes = await self._read_pushes(free) if changed else {}
+        pushes = await self._read_pushes(free, changed.values()) if changed else {}
         chosen = self._check_choices(rows, names, pushes)
         pairing = Pairing({number: name for number, name in chosen.items() if name}, {})
         if self.proposes or chosen:
@@ -241,16 +242,18 @@ class RowNamer:
     def _last_version(self, name: str) -> Schedule:
         return self.stored.get(name) or self._imported[name].schedule
 
-    async def _read_pushes(self, names: Iterable[str]) -> dict[str, Push]:
-        """Return those of the sheet's schedules that a row may take over.
+    async def _read_pushes(self, names: Collection[str], rows: Iterable[Row]) -> dict[str, Push]:
+        """Return those of the sheet's schedules that some rows may take over.
 
         One that a person has removed elsewhere counts, so that an edited row cannot bring it back.
+        So does a half-sent one that was removed with its row, so that it goes only to the rest.
         """
         records = self.records
+        returning = self._find_returning(names, rows)
         own = [
             name
             for name in sorted(names)
-            if (name in self.stored or name in records.removed_elsewhere)
+            if (name in self.stored or name in records.removed_elsewhere or name in returning)
             and records.owners[name][-1:] == (self.source,)
             and name not in self.remove
         ]
@@ -260,12 +263,30 @@ class RowNamer:
         has_timed_keys = self.matched.is_identified_by("date", "at")
         pushes = {}
         for schedule in schedules:
+            if schedule.name in returning and states[schedule.name] != "half-sent":
+                continue
             row = self._imported[schedule.name]
             versions = [*map(self._to_traits, (schedule, *row.versions))]
             pushes[schedule.name] = Push(
                 row.key, versions, states[schedule.name], {*row.keys} if has_timed_keys else ()
             )
         return pushes
+
+    def _find_returning(self, names: Iterable[str], rows: Iterable[Row]) -> set[str]:
+        """Return the recent single pushes that imports have removed, and whose message is back."""
+        messages = {(row.traits.audience, row.traits.message) for row in rows if row.traits}
+        earliest_unix_ms = self.context.timer.now_unix_ms() - RECENT_MS
+        schedules = (
+            self._imported[name].schedule
+            for name in names
+            if name not in self.stored and name not in self.records.removed_elsewhere
+        )
+        recent = {
+            schedule.name: self._to_traits(schedule)
+            for schedule in schedules
+            if due_of_single_push(schedule) > earliest_unix_ms
+        }
+        return {name for name, it in recent.items() if (it.audience, it.message) in messages}
 
     def _check_choices(
         self, rows: Collection[int], certain: Mapping[int, str], pushes: Collection[str]

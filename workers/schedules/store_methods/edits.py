@@ -141,6 +141,7 @@ class ScheduleEdits(ScheduleReads):
                 schedule's own run. Pass False to run the occurrence again. Pass True to prevent
                 that in these cases too; a new date in `at` still runs. A single push that was
                 stopped halfway goes only to the rest at its new time, unless you pass False.
+                To change that choice later, pass this without any setting.
             settings: those of a file for `coord apply`. The entries of `args`, `params` and
                 `headers` are added to the stored ones.
 
@@ -186,9 +187,7 @@ class ScheduleEdits(ScheduleReads):
         `warn` gets the warnings of `preview`, which are otherwise logged.
         """
         actions = self._actions("set", by, why)
-        decide = partial(
-            actions.planner.update, change=change, next_period=next_period, keeps_stops=False
-        )
+        decide = partial(actions.planner.edit, change=change, next_period=next_period)
         return await actions.apply_to_one(name, decide, revision, warn)
 
     async def plan_update(
@@ -200,9 +199,7 @@ class ScheduleEdits(ScheduleReads):
     ) -> Planned:
         """Return what `update` would do; nothing is changed."""
         actions = self._actions("set")
-        decide = partial(
-            actions.planner.update, change=change, next_period=next_period, keeps_stops=False
-        )
+        decide = partial(actions.planner.edit, change=change, next_period=next_period)
         return (await actions.plan([name], decide))[0]
 
     async def plan_stop(self, action: str, name: str, time: Day | None = None) -> Planned:
@@ -240,6 +237,8 @@ class ScheduleEdits(ScheduleReads):
         """Preview an `update` of a valid schedule, without changing anything."""
         effect = await self._context.reschedule(old, as_meant(new), next_period=next_period)
         new = effect.schedule
+        if old and next_period is not None and new.says_the_same(old):
+            effect = await self._context.choose_recipients(new, again=not next_period)
         warnings = [str(not_permitted(name)) for name in await self._context.denied([new.name])]
         warnings += effect.warnings
         warnings += await self._context.warnings(old, new)

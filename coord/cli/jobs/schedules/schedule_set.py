@@ -42,7 +42,7 @@ SHOWN = 5
     help="Whether an occurrence that has already run stays done (the default), or runs again "
     "at its new time (the default with --at, an --every below a day, another function, "
     "or a much later day of the week, month or year). A single push that was stopped halfway goes "
-    "only to the rest, unless you pass --send-again.",
+    "only to the rest, unless you pass --send-again. Pass either flag alone to change that choice.",
 )
 @check_option
 @known_option

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from contextlib import nullcontext
 from datetime import datetime
 from pathlib import Path
 
@@ -24,6 +25,7 @@ from tests.workers.schedules.scheduler.test_sending_runs import (
     stop_a_single_push,
 )
 
+GOLDEN = Path(__file__).parents[3] / "golden"
 LATER = f"{DAY}T09:10:00Z"
 OCCURRENCE = f"promo/{DAY}T09:00:00Z"
 
@@ -212,7 +214,7 @@ def test_the_choice_of_everybody_survives_a_move(unique):
         assert times_sent(shop) == {2: 2, 1: 4}
 
 
-@pytest.mark.parametrize("way", ["edit", "form", "declaration", "run now"])
+@pytest.mark.parametrize("way", ["edit", "form", "run now"])
 def test_unknown_recipients_are_refused(way):
     shop = Shop()
     with Kit(shop.app, start=START) as kit:
@@ -224,6 +226,95 @@ def test_unknown_recipients_are_refused(way):
         assert "already reached 2" in move.rejected[0].reason
         kit.advance(minutes=15)
         assert len(shop.sent) == 2
+
+
+@pytest.mark.parametrize("source", ["", "shop"])
+def test_a_declared_time_for_unknown_recipients_is_a_conflict_that_blocks_nothing(source, caplog):
+    shop = Shop()
+
+    def deploy(**options):
+        with shop.app.applying(source) if source else nullcontext():
+            when = datetime.fromisoformat(LATER)
+            shop.app.schedule("promo", when, shop.push.call("new"), **options)
+            shop.app.schedule("report", "5 9 * * *", shop.report.call())
+
+    with Kit(shop.app, start=START) as kit:
+        stop_a_single_push(shop, kit)
+        shop.app.schedules.resume("promo")
+        deploy()
+        assert "its new time is not applied, because the push has already reached 2" in caplog.text
+        deploy()
+        with pytest.raises(Refused, match="to everybody again"):
+            deploy(overwrite=True)
+        kit.advance(minutes=7)
+        assert (shop.reports, shop.app.schedules.drift()["promo"].conflicts) == ([2], ("at",))
+        shop.app.schedules.edit("promo", at=LATER, next_period=False)
+        deploy()
+        kit.advance(minutes=5)
+        assert Counter(text for _, text in shop.sent) == {"old": 2, "new": 6}
+
+
+@pytest.mark.parametrize(("next_period", "expected"), [(True, {1: 6}), (False, {2: 2, 1: 4})])
+def test_the_recipients_can_be_chosen_again_without_another_time(next_period, expected):
+    shop = Shop(unique=BY_DEVICE)
+    with Kit(shop.app, start=START) as kit:
+        schedules = shop.app.schedules
+        stop_a_single_push(shop, kit)
+        schedules.resume("promo")
+        schedules.edit("promo", at=LATER, next_period=not next_period)
+        revision = schedules.edit("promo", next_period=next_period)
+        assert schedules.edit("promo", next_period=next_period) == revision
+        # The form passes `next_period` with every edit, which is no new choice.
+        schedules.edit("promo", args={"text": "new"}, next_period=not next_period)
+        kit.advance(minutes=15)
+        assert times_sent(shop) == expected
+
+
+def test_the_warning_about_everybody_counts_the_recipients_of_all_runs(caplog):
+    shop = Shop(unique=BY_DEVICE)
+    with Kit(shop.app, start=START) as kit:
+        schedules = shop.app.schedules
+        stop_a_single_push(shop, kit)
+        schedules.edit("promo", at=f"{DAY}T09:01:00Z")
+        schedules.resume("promo")
+        kit.advance(seconds=59)
+        schedules.stop_runs("promo")
+        kit.run()
+        warning = f"{len(shop.sent)} of the 6 jobs"
+        assert 2 < len(shop.sent) < 6
+        assert warning in schedules.plan_run("promo", again=True)[1]
+        schedules.edit("promo", at=LATER, next_period=False)
+        assert warning in caplog.text
+
+
+def test_a_new_date_warns_if_a_paused_push_has_finished_meanwhile(caplog):
+    shop = Shop(unique=BY_DEVICE)
+    with Kit(shop.app, start=START) as kit:
+        start_a_single_push(shop, kit)
+        shop.app.schedules.pause("promo")
+        kit.advance(minutes=1)
+        shop.app.schedules.edit("promo", at="2026-03-02T09:00:00Z")
+        assert "6 of the 6 jobs" in caplog.text
+
+
+def test_a_deleted_row_without_a_name_that_comes_back_goes_to_the_rest():
+    shop = Shop(unique=BY_DEVICE)
+
+    def load(*rows, **options):
+        data = "\n".join(("at,text", "2026-04-01T09:00:00Z,Soup", *rows)).encode()
+        layout = {"job": shop.push.name, "name_from": ["at"], "moves": True}
+        plan = shop.app.schedules.plan_import(data, **layout, **options)
+        shop.app.schedules.apply_plan(plan, stop_runs=True)
+        return plan
+
+    with Kit(shop.app, start=START) as kit:
+        name = load(f"{DAY}T09:00:00Z,Tea").changes[1].name
+        kit.advance(seconds=2.5)
+        load(remove=[name])
+        kit.advance(minutes=1)
+        assert load(f"{LATER},Tea").changes[0].sends_to == "rest"
+        kit.advance(minutes=15)
+        assert times_sent(shop) == {1: 6}
 
 
 def test_only_the_run_after_the_stop_is_narrowed():
@@ -284,7 +375,20 @@ def test_a_corrected_text_reaches_the_recipients_of_failed_jobs():
 
 
 def test_the_stored_form_of_level_10_keeps_its_meaning():
-    golden = Path(__file__).parents[3] / "golden" / "next-send-level-10.json"
-    value = golden.read_bytes().strip()
+    value = (GOLDEN / "next-send-level-10.json").read_bytes().strip()
     state = decode_state(value, None)
     assert (encode_state(state), state._next_send) == (value, NextSend(1_772_356_200_000, "rest"))
+    value = (GOLDEN / "removed-push-level-10.json").read_bytes().strip()
+    state = decode_state(value, None)
+    assert (encode_state(state), state._is_removed_by_person) == (value, True)
+
+
+def test_a_completed_run_is_marked_as_at_level_10():
+    shop = Shop(unique=BY_DEVICE)
+    with Kit(shop.app, start=START) as kit:
+        stop_a_single_push(shop, kit)
+        shop.app.schedules.run("promo")
+        kit.advance(minutes=1)
+        kvs = kit.client.get("coord/group/@spawned/", prefix=True).kvs
+        marks = [kv.key + b" " + kv.value for kv in kvs if kv.key.endswith(b"/taken-over")]
+    assert marks == (GOLDEN / "taken-over-level-10.txt").read_bytes().splitlines()

@@ -405,7 +405,8 @@ def test_a_pause_does_not_hide_that_a_sent_push_runs_again():
         new = msgspec.structs.replace(old, rule=Once(DUE_UNIX_MS + 3_600_000))
         preview = schedules.preview(old, new)
         assert preview.repeats_in  # so the console offers not to send it again
-        (warning,) = preview.warnings
+        warning, count = preview.warnings
+        assert count.startswith("6 of the 6 jobs")
         assert "has already run, and runs again" in warning
 
 
