@@ -6,29 +6,55 @@ avoids that, but its classes and functions take several times the memory of its 
 
 import importlib
 import importlib.util
-import marshal
 import re
 import sys
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Buffer, Iterable, Iterator, Mapping
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from itertools import accumulate
+from pathlib import Path
 from types import CodeType
+from typing import Any
 
 # The imports that run with a module: those that are neither indented nor lazy.
 _IMPORT = re.compile(r"^(?:import ([\w.]+)|from ([\w.]+) import (\([^)]*\)|[^#\n]*))", re.MULTILINE)
 
 
 class _KeptLoader(SourceFileLoader):
-    """Loads a module from a copy of its code, whatever has become of its file."""
+    """Keeps the files that Python reads or writes to get a module's code, and then uses only those.
 
-    def __init__(self, name: str, path: str, code: CodeType) -> None:
+    Usually, that is just the cached bytecode.
+    """
+
+    def __init__(self, name: str, path: str) -> None:
         super().__init__(name, path)
-        self._code = zlib.compress(marshal.dumps(code), level=1)
+        self._stats = super().path_stats(path)
+        self._files: dict[str, bytes] = {}
+        self._is_complete = False
 
-    def get_code(self, fullname: str) -> CodeType:
-        code: CodeType = marshal.loads(zlib.decompress(self._code))
+    def keep(self) -> CodeType:
+        """Read the files, and return the module's code."""
+        code = self.get_code(self.name)
+        assert code is not None
+        self._is_complete = True
         return code
+
+    def path_stats(self, path: str) -> Mapping[str, Any]:
+        return self._stats
+
+    def get_data(self, path: str) -> bytes:
+        if not self._is_complete:
+            data = super().get_data(path)
+            self._files[path] = zlib.compress(data, level=1)
+            return data
+        if path not in self._files:
+            raise FileNotFoundError(path)
+        return zlib.decompress(self._files[path])
+
+    def set_data(self, path: str, data: Buffer, **options: Any) -> None:
+        if not self._is_complete:
+            self._files[path] = zlib.compress(data, level=1)
+            super().set_data(path, data, **options)
 
 
 class _KeptFinder:
@@ -61,11 +87,8 @@ def keep_code(targets: Iterable[str]) -> None:
     while pending:
         if spec := _find_unloaded_module(pending.pop()):
             assert spec.origin is not None
-            source = SourceFileLoader(spec.name, spec.origin)
-            code = source.get_code(spec.name)
-            assert code is not None
-            pending += _list_imports(source.get_data(spec.origin).decode(), code)
-            spec.loader = _KeptLoader(spec.name, spec.origin, code)
+            spec.loader = loader = _KeptLoader(spec.name, spec.origin)
+            pending += _list_imports(Path(spec.origin).read_text("utf-8"), loader.keep())
             _finder.specs[spec.name] = spec
 
 

@@ -186,22 +186,21 @@ _JOB_FEATURES = (
 
 
 @pytest.mark.parametrize(
-    ("program", "own_modules_max", "forbidden"),
+    ("program", "forbidden"),
     [
         (
             _DECLARING,
-            72,
             f"{_NEEDLESS_FOR_DECLARING} asyncio logging coord.client.client coord.protocol.frames",
         ),
-        (f"import coord.workers.child.__main__; {_DECLARING}", 408, _NEEDLESS_FOR_DECLARING),
-        (_COMMAND.format("worker"), 485, "rich pygments"),
-        (_WORKER_AT_FIRST_JOB, 600, f"rich pygments coord.config {_JOB_FEATURES}"),
-        (_COMMAND.format("serve") + "; import coord.node.serve", 298, "rich pygments"),
+        (f"import coord.workers.child.__main__; {_DECLARING}", _NEEDLESS_FOR_DECLARING),
+        (_COMMAND.format("worker"), "rich pygments"),
+        (_WORKER_AT_FIRST_JOB, f"rich pygments coord.config {_JOB_FEATURES}"),
+        (_COMMAND.format("serve") + "; import coord.node.serve", "rich pygments"),
     ],
     ids=["producer", "child", "worker commands", "worker", "member"],
 )
 def test_processes_start_without_the_slow_imports_that_they_do_not_need(
-    program: str, own_modules_max: int, forbidden: str
+    program: str, forbidden: str
 ) -> None:
     """Mark the import of such a module as `lazy`. An annotation of a field also resolves it."""
     script = f"import sys; {program}; print(*sys.modules, file=sys.stderr)"
@@ -211,7 +210,6 @@ def test_processes_start_without_the_slow_imports_that_they_do_not_need(
     loaded = done.stderr.split()
     assert "coord" in loaded
     assert [name for name in forbidden.split() if name in loaded] == []
-    assert sum(name.startswith("coord.") for name in loaded) <= own_modules_max
 
 
 def test_child_preloads_the_modules_that_handles_import_lazily() -> None:

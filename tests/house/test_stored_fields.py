@@ -46,6 +46,7 @@ NOT_STORED = (
     "app.operations._ScheduleChange", "outbox.steps", "outbox.rows.Row",
     "outbox.rows.OperationRow", "jobs.operations.receipts.Receipt",
     "jobs.queries.error_groups", "pipelines.review", "pipelines.items.comparison",
+    "schedules.sheets.row_pairs",
     # Parts of records, which are only read.
     "doctor.celery_backlogs", "pipelines.repair._PauseSettings",
     "jobs.fields.type_notes._Root", "jobs.operations.last_attempts",

@@ -5,7 +5,6 @@ of the console. So the counts do not depend on which other packages are installe
 """
 
 import json
-import marshal
 import os
 import subprocess
 import sys
@@ -19,6 +18,7 @@ from functools import cache
 from importlib.machinery import SourceFileLoader
 from importlib.metadata import distribution
 from pathlib import Path
+from types import CodeType
 
 from packaging.requirements import Requirement
 
@@ -158,9 +158,21 @@ def list_modules(site):
 
 @cache
 def count_compiled_bytes(name, path):
-    """Return the size of a module's code, without its path, which differs between checkouts."""
-    code = SourceFileLoader(name, path).get_code(name)
-    return len(marshal.dumps(code)) - len(code.co_filename.encode())
+    """Unlike the size of a module's cached file, this does not depend on its path."""
+    return size_of(SourceFileLoader(name, path).get_code(name))
+
+
+def size_of(constant):
+    """Return the bytes of the instructions, tables, names and texts in a constant of some code."""
+    match constant:
+        case str() | bytes():
+            return len(constant)
+        case tuple() | frozenset():
+            return sum(map(size_of, constant))
+        case CodeType():
+            tables = constant.co_code, constant.co_linetable, constant.co_exceptiontable
+            return size_of((tables, constant.co_names, constant.co_varnames, constant.co_consts))
+    return 0
 
 
 def package_of(name):

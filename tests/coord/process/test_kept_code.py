@@ -1,6 +1,8 @@
 """Kept modules are imported from their copies, together with the modules that they import."""
 
+import compileall
 import importlib
+import py_compile
 import sys
 
 import pytest
@@ -42,10 +44,16 @@ def package(tmp_path, monkeypatch):
         del sys.modules[name]
 
 
-def test_modules_are_imported_as_they_were_when_they_were_kept(package):
+@pytest.mark.parametrize("bytecode", ["cached", "written", "none"])
+def test_modules_are_imported_as_they_were_when_they_were_kept(package, monkeypatch, bytecode):
+    monkeypatch.setattr(sys, "dont_write_bytecode", bytecode == "none")
+    if bytecode == "cached":
+        compileall.compile_dir(package, quiet=1)
     kept_code.keep_code(["coord.sample.first.TOTAL"])
     assert [name for name in sys.modules if name.startswith("coord.sample.")] == []
     (package / "fourth.py").write_text("VALUE = 200")
+    unchecked = py_compile.PycInvalidationMode.UNCHECKED_HASH  # Python would trust this bytecode
+    py_compile.compile(package / "fourth.py", invalidation_mode=unchecked)
     for name in ("first", "second", "third", "optional"):
         (package / f"{name}.py").unlink()
 
