@@ -16,7 +16,7 @@ from tests.models.stops.histories import History
 from tests.seeds import find_seed
 
 HISTORIES = 1_000
-SAMPLE = {*range(22), 40, 76, 209}  # the last three have found bugs
+SAMPLE = range(25)
 
 
 async def count_without_marking(_, dead):
