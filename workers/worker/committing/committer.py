@@ -195,7 +195,8 @@ class Committer:
     def settle_all(self, decisions: Iterable[tuple[HeldJob, Decision]]) -> None:
         """Queue the outcomes of several jobs; see `settle`."""
         for held, decision in decisions:
-            held.update_job(attempts.released(held.job))
+            if not held.is_plain:
+                held.update_job(attempts.released(held.job))
             self._entries.append(_Entry(held, decision))
         self._idle.clear()
         self.flush_soon()
@@ -301,7 +302,8 @@ class Committer:
         steps += [op for op, _ in bulks]
         steps += self._owner.release_ops([entry.held for entry in batch.entries])
         steps += announce_left(self._places, _iter_left_jobs(singles))
-        steps += build_last_end_ops(self._places, _iter_ended_members(batch.entries))
+        if ended_members := [*_iter_ended_members(batch.entries)]:
+            steps += build_last_end_ops(self._places, ended_members)
         reply = await send(self._client, self._places, (), [*steps, *slot_handover.steps])
         self._refusals = 0
         slot_handover.process_replies(reply.replies)
