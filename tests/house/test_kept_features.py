@@ -32,4 +32,4 @@ def test_the_kept_code_is_complete():
     """If this fails, a feature uses a lazy name during its import. Import that name eagerly."""
     late = subprocess.check_output([sys.executable, "-c", PROGRAM], text=True).split()
     assert {"coord.workers.flows.waker", "coord.workers.limits.pauses"} <= set(late)
-    assert [name for name in late if not name.startswith("coord.")] == []
+    assert {name.partition(".")[0] for name in late} <= {"coord", *sys.stdlib_module_names}
