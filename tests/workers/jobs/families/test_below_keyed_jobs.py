@@ -1,6 +1,7 @@
 """A stop reaches the jobs that a keyed job has started, or counts them as spared."""
 
 import json
+from asyncio import Event
 from collections import Counter
 from pathlib import Path
 from unittest.mock import patch
@@ -10,6 +11,7 @@ import pytest
 from coord.workers import App, AsyncFlow, Context, Kit, State, Unique
 from coord.workers.child import spawned_jobs
 from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.steward import family_stops
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "shared-ancestors-level-10.json"
 app = App(strict=True)
@@ -46,6 +48,8 @@ async def segment(ctx: Context, how: str = "", depth: int = 0) -> None:
     ids["segment"] = ctx.id
     if how == "fails once" and ctx.attempt == 1:
         raise OSError
+    if how == "window, stopped while running":
+        await (await app.handle_async(ids["mailing"])).cancel()
     if how == "joined while running":
         await segment.enqueue_async()
     ctx.spawn([relay.call(depth)] if depth else map(send.call, range(3)))
@@ -61,7 +65,7 @@ async def waiting_segment(flow: AsyncFlow) -> None:
 async def mailing(ctx: Context, how: str = "", depth: int = 0) -> None:
     ids["mailing"] = ctx.id
     keyed = segment
-    if how == "window":
+    if how.startswith("window"):
         keyed = segment.options(unique=Unique(key="all", policy="keep", window="1d"))
     elif how == "tagged":
         keyed = segment.options(tags=["acme"])
@@ -93,6 +97,20 @@ def test_they_stop_and_continue_if_nobody_has_joined_it(kit, inline_jobs, how, c
     kit.advance(hours=2)
     assert not sent
     assert "spared" not in caplog.text
+    assert str(job.descendants()) == "1 of 4 done, 3 stopped"
+    job.continue_descendants()
+    kit.advance(hours=2)
+    assert sent == Counter(range(3))
+
+
+@each_size
+def test_they_stop_if_it_succeeds_although_it_was_stopped(kit, inline_jobs, monkeypatch):
+    async def hang(*_):
+        await Event().wait()
+
+    monkeypatch.setattr(family_stops, "_sweep", hang)  # so that nobody asks it to end
+    job = mailing.enqueue("window, stopped while running")
+    kit.advance(hours=2)
     assert str(job.descendants()) == "1 of 4 done, 3 stopped"
     job.continue_descendants()
     kit.advance(hours=2)
