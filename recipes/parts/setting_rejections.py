@@ -80,8 +80,13 @@ async def wait_for_rejection(client: KeyStore, key: bytes, revision: int, wait_s
     return False
 
 
+async def list_rejections(client: KeyStore, prefix: bytes = b"") -> list[Rejection]:
+    """Return the reports about the settings under a prefix, in the order of their keys."""
+    pages = Pages(client, PREFIX + prefix, limit=1_000)
+    return [Rejection.decode(kv) async for page in pages for kv in page.kvs]
+
+
 async def read_rejections(client: KeyStore, prefix: bytes = b"") -> Counter[str]:
     """Return how many programs reject each setting under a prefix, by its key."""
-    pages = Pages(client, PREFIX + prefix, limit=1_000)
-    keys = [Rejection.decode(kv).key async for page in pages for kv in page.kvs]
-    return Counter(key.decode(errors="backslashreplace") for key in keys)
+    reports = await list_rejections(client, prefix)
+    return Counter(report.key.decode(errors="backslashreplace") for report in reports)

@@ -3,7 +3,7 @@
 import heapq
 import shlex
 from collections.abc import Iterator, Mapping
-from itertools import chain
+from itertools import chain, groupby
 
 from coord.client.ops import prefix_end
 from coord.doctor.finding import Finding, Remedy, Subject, fix, see, warning
@@ -11,7 +11,7 @@ from coord.recipes.parts.declarations import RecipeKind
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.setting_checks import SettingChecks
-from coord.recipes.parts.setting_rejections import read_rejections
+from coord.recipes.parts.setting_rejections import list_rejections
 from coord.workers.doctor.declared_recipes import DeclaredRecipes, key_text
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job_space import JobSpace
@@ -25,16 +25,24 @@ UNKNOWN_NAMES_COMPARED = 50  # the most recently written ones
 async def find_setting_findings(job_space: JobSpace, overview: Overview) -> tuple[Finding, ...]:
     """Return a warning for each rejected setting; none if the user may not read the reports."""
     with if_permitted():
-        rejections = await read_rejections(job_space.client)
-        return tuple(_describe_rejection(key, programs) for key, programs in rejections.items())
+        by_key = groupby(await list_rejections(job_space.client), lambda report: report.key)
+        return tuple(
+            _describe_rejection(
+                key.decode(errors="backslashreplace"), [report.revision for report in reports]
+            )
+            for key, reports in by_key
+        )
     return ()
 
 
-def _describe_rejection(key: str, program_count: int) -> Finding:
-    programs_text = "1 program" if program_count == 1 else f"{program_count} programs"
+def _describe_rejection(key: str, revisions: list[int]) -> Finding:
+    """Describe a setting. `revisions` has that of the rejected value for each program."""
+    programs_text = "1 program" if len(revisions) == 1 else f"{len(revisions)} programs"
     text = f"its value is rejected by {programs_text}, so an earlier value or the default is in use"
     if setting := _name_in_commands(key):
-        remedy = see(f"config history {setting}") + fix(f"config undo {setting}")
+        # Without the condition, a second reader of an alert would undo the first reader's fix.
+        condition = f" --if-revision {revision}" if (revision := max(revisions)) else ""
+        remedy = see(f"config history {setting}") + fix(f"config undo {setting}{condition}")
         remedy += (
             f"if the previous value is invalid or unknown: coord config set {setting} VALUE",
         )

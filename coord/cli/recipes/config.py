@@ -226,7 +226,8 @@ async def set_(
     if saved.warning:
         _warn(saved.warning)
     if saved.is_rejected:
-        options = () if prefix == PREFIX else ("--prefix", prefix)
+        options = ["--if-revision", str(saved.revision)]
+        options += () if prefix == PREFIX else ("--prefix", prefix)
         raise click.ClickException(
             f"{name} was changed, but a running program rejects the value and keeps its "
             "previous one. The program's log has the reason. To undo the change, run: "
@@ -270,11 +271,22 @@ async def history(client: SessionStore, form: Format, app: str, name: str, prefi
 @click.argument("app")
 @click.argument("name")
 @click.argument("edit", type=int, required=False)
+@click.option(
+    "--if-revision",
+    type=click.IntRange(0),
+    help="Undo only if the last edit still has this revision, so that no newer edit is replaced.",
+)
 @_prefixed
 @write_out()
 @with_aio_client
 async def undo(
-    client: SessionStore, form: Format, app: str, name: str, edit: int | None, prefix: str
+    client: SessionStore,
+    form: Format,
+    app: str,
+    name: str,
+    edit: int | None,
+    if_revision: int | None,
+    prefix: str,
 ) -> None:
     """Undo an edit of a setting.
 
@@ -291,7 +303,9 @@ async def undo(
     """
     setting = _open_history(client, prefix, app, name)
     async with recorded_actions(client) as actions:
-        await actions.undo_setting(key_bytes(_app_folder(prefix, app) + name), edit)
+        await actions.undo_setting(
+            key_bytes(_app_folder(prefix, app) + name), edit, if_revision=if_revision
+        )
     current = (await setting.read())[-1]
     print_result(form, lambda: _edit_json(current), lambda: f"{name} is now {_edit_value(current)}")
     if current.value is not None:

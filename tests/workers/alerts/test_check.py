@@ -154,12 +154,12 @@ def test_an_unreachable_cluster_is_one_problem():
 async def test_a_rejected_setting_is_a_problem_until_it_is_fixed():
     shop = Shop()
     async with shop.kit, Config(shop.store.client, "config/shop/") as config:
-        await config.set("discount", "20%")
+        revision = await config.set("discount", "20%")
         await settle()
         config.setting("discount", int, 0)
         await settle()
         assert await shop.problems() == ["setting rejected"]
-        shop.says("coord config undo shop discount")
+        shop.says(f"coord config undo shop discount --if-revision {revision}")
         await config.set("discount", 20)
         await settle()
         assert await shop.problems() == []

@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from itertools import batched
 from typing import Literal
 from urllib.parse import urlencode
@@ -16,7 +17,7 @@ from coord.client import ops
 from coord.client.auth import permission
 from coord.client.driver import Driver
 from coord.errors import Refused
-from coord.process.user import process_name
+from coord.process.user import on_behalf_of, process_name
 from coord.recipes import Config, Consumer, Gate, Queue, Registry, Signal
 from coord.recipes.parts.declarations import RecipeKind
 from coord.recipes.parts.setting_declarations import DeclaredConfig, DeclaredSetting
@@ -126,6 +127,39 @@ def test_of_two_edits_of_one_revision_only_one_is_written(browser, prefix):
         return await asyncio.gather(*writes, return_exceptions=True)
 
     assert sorted(isinstance(each, Refused) for each in browser.call(race)) == [False, True]
+
+
+def test_undo_in_activity_spares_a_newer_edit_that_has_no_record(browser, prefix):
+    key = f"config/{prefix}rate"
+
+    def offer():
+        return get(browser, "activity")["records"][0]["undo"]
+
+    post(browser, "settings/set", key=key, value="1")
+    post(browser, "settings/undo", **offer()["body"])  # deletes the setting
+    post(browser, "settings/undo", **offer()["body"])
+    stale = offer()["body"]
+
+    async def edit_as_bob():
+        with on_behalf_of.set("bob"):
+            await Config(browser.jobs.client, f"config/{prefix}").set("rate", 2)
+
+    browser.call(edit_as_bob)
+    assert offer() is None
+    assert "bob has changed" in post(browser, "settings/undo?preview=true", **stale)["refusal"]
+    post(browser, "settings/undo", 409, **stale)
+    assert get(browser, "settings/details", key=key)["setting"]["value"]["value"] == "2"
+    plan = post(browser, "settings/undo?preview=true", key=key, number=3)
+    assert plan["warnings"] == ["This also replaces later edits by bob."]
+
+
+def test_activity_offers_no_undo_of_a_drain_that_was_replaced_or_has_ended(browser, prefix):
+    registry = Registry(browser.jobs.client, prefix)
+    with running(browser, registry.register("web", Instance("a:80"))):
+        post(browser, "services/drain", prefix=prefix, service="web", address="a:80", force=True)
+        for change in (partial(registry.drain, permanent=True), registry.undrain):
+            browser.call(partial(change, "web", "a:80"))
+            assert get(browser, "activity")["records"][0]["undo"] is None
 
 
 def test_keys_that_are_no_settings_signals_or_items_are_not_changed(browser, prefix):

@@ -1,10 +1,15 @@
 """Routes for the activity log, including the requests that undo recorded changes."""
 
+from collections.abc import Sequence
 from typing import Annotated
 
 import msgspec
 from starlette.requests import Request
 
+from coord.client import ops
+from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import read_each
+from coord.recipes.services.drains import Drains
 from coord.workers.actions.recipes import edit_revision_of, instance_of
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.coordination.display import parse_key
@@ -73,7 +78,8 @@ async def list_activity(
     histories: dict[str, tuple[Version, ...]] = {}
     titles = ScheduleTitles(console_of(request).schedules)
     changed_later: set[tuple[str, str]] = set()
-    space: KeySpace | None = None
+    recipe_changes: list[tuple[ActivityRow, Activity]] = []
+    next_after = ""
     async for record_id, record in console_of(request).jobs.activity.newest():
         subjects = {
             (record.kind, subject_name) for subject_name in (*record.names, *record.more_names)
@@ -81,16 +87,14 @@ async def list_activity(
         is_candidate = kind in (None, record.kind) and (not after or record_id < after)
         if is_candidate and await _matches_filters(console_of(request), titles, record, name, text):
             if len(records) == limit:
-                return ActivityPage(records, records[-1].id)
+                next_after = records[-1].id
+                break
             is_latest_change = record.count == 1 and not subjects & changed_later
             undo = (
                 await _build_undo_offer(console_of(request), record)
                 if is_latest_change or record.action_id
                 else None
             )
-            if is_latest_change and record.kind in ("setting", "instance"):
-                space = space or await KeySpace.of(console_of(request).jobs)
-                undo = _build_recipe_undo_offer(space, record)
             fields = msgspec.structs.asdict(record)
             fields["pipeline"] = record.pipeline or None
             del fields["more_names"]
@@ -100,8 +104,17 @@ async def list_activity(
             records.append(
                 ActivityRow(**fields, id=record_id, action_text=record.action_text, undo=undo)
             )
+            if is_latest_change and record.kind in ("setting", "instance"):
+                recipe_changes.append((records[-1], record))
         changed_later |= subjects
-    return ActivityPage(records, "")
+    if recipe_changes:
+        await _add_recipe_undo_offers(await KeySpace.of(console_of(request).jobs), recipe_changes)
+    return ActivityPage(records, next_after)
+
+
+def _revision_of(record_id: str) -> int:
+    """Return the revision of a record, which is written just after its change."""
+    return int(record_id[:16], 16)
 
 
 async def _read_edit(
@@ -113,7 +126,7 @@ async def _read_edit(
     name = record.names[0]
     if name not in histories:
         histories[name] = await console.schedules.history(name)
-    recorded_revision = int(record_id[:16], 16)  # the record is written just after its edit
+    recorded_revision = _revision_of(record_id)
     edits = [version.edit for version in histories[name] if version.revision < recorded_revision]
     if not edits[1:] or record.by not in (edits[-1].by, edits[-1].user):
         return None
@@ -150,15 +163,41 @@ async def _build_undo_offer(console: Console, record: Activity) -> Offer | None:
     return None
 
 
-def _build_recipe_undo_offer(space: KeySpace, record: Activity) -> Offer | None:
-    """Return the request that undoes the edit of a setting or a drain, if the user may send it."""
-    name = record.names[0]
-    subject = f"{record.kind} {name}"
-    if (revision := edit_revision_of(record)) and may_undo(space, parse_key(name)):
-        return Offer("Undo", "/api/v1/settings/undo", {"key": name, "revision": revision}, subject)
-    if record.action == "drain" and space.may_write(parse_key(name)):
-        return Offer("Undo", "/api/v1/services/undrain", instance_of(record), subject)
-    return None
+async def _add_recipe_undo_offers(
+    space: KeySpace, changes: Sequence[tuple[ActivityRow, Activity]]
+) -> None:
+    """Offer to undo the edits of settings and the drains that are still in effect.
+
+    The log cannot tell that, because programs, and users who may not write to it, leave no records.
+    """
+    undoable = [
+        (row, record, key) for row, record in changes if (key := _undoable_key(space, record))
+    ]
+    reads = [ops.get(key, keys_only=True) for _, _, key in undoable]
+    kvs = map(only, await read_each(space.client, reads))
+    for (row, record, _), kv in zip(undoable, kvs, strict=True):
+        name = record.names[0]
+        subject = f"{record.kind} {name}"
+        if revision := edit_revision_of(record):
+            # Only an undo deletes a setting.
+            if (kv.mod_revision == revision) if kv else record.action == "undo":
+                body = {"key": name, "revision": revision}
+                row.undo = Offer("Undo", "/api/v1/settings/undo", body, subject)
+        elif kv and kv.mod_revision < _revision_of(row.id):
+            row.undo = Offer("Undo", "/api/v1/services/undrain", instance_of(record), subject)
+
+
+def _undoable_key(space: KeySpace, record: Activity) -> bytes:
+    """Return the key that an edit or a drain has written; empty if the user cannot undo it."""
+    name = parse_key(record.names[0])
+    if edit_revision_of(record):
+        return name if may_undo(space, name) else b""
+    if record.action != "drain" or not (instance := instance_of(record)):
+        return b""
+    service = instance["service"]
+    drains = Drains(space.client, service, parse_key(f"{instance['prefix']}{service}/"))
+    key = drains.key(instance["address"])
+    return key if space.may_read(key) and space.may_write(name) else b""
 
 
 async def _build_bulk_undo_offer(console: Console, record: Activity) -> Offer | None:

@@ -107,7 +107,13 @@ class StoredSetting(msgspec.Struct, frozen=True):
 
 
 class SettingUndo(Body, frozen=True):
-    """The edit to undo, by its `number` or its `revision`; by default, the last one."""
+    """The edit to undo; by default, the last one.
+
+    Attributes:
+        key: the key of the setting.
+        number: that of an edit. Undoing it also replaces all later edits.
+        revision: refuse the undo unless the last edit still has this revision.
+    """
 
     key: str
     number: int | None = None
@@ -278,7 +284,8 @@ async def _plan_undo(request: Request, body: SettingUndo) -> Plan:
     before, after = (
         _describe_state(key, each, space.places, full=True) for each in (last, previous)
     )
-    warnings = [] if number == last.number else ["This also replaces all later edits."]
+    authors = sorted({edit.by or "an unknown author" for edit in edits if edit.number > number})
+    warnings = [f"This also replaces later edits by {', '.join(authors)}."] if authors else []
     if previous.value is not None:
         settings = await Settings.read(space)
         prefix, name = settings.split(key)
@@ -305,7 +312,7 @@ async def undo_setting_edit(request: Request, body: SettingUndo, plan: Plan | No
     key = _parse_setting_key(body.key)
     edits = await _read_recorded_edits(await KeySpace.of(console.jobs), key)
     await console.recipes.undo_setting(
-        key, _find_number(edits, body), if_revision=plan.prepared if plan else None
+        key, _find_number(edits, body), if_revision=plan.prepared if plan else edits[-1].revision
     )
     return Done()
 
@@ -316,12 +323,13 @@ def _plan_text(value: SettingValue) -> str:
 
 
 def _find_number(edits: list[Edit], body: SettingUndo) -> int:
-    if body.revision is None:
-        return edits[-1].number if body.number is None else body.number
-    for edit in edits:
-        if edit.revision == body.revision and body.number in (None, edit.number):
-            return edit.number
-    raise Refused(f"the history has no edit with the revision {body.revision}")
+    """Return the number of the edit to undo. Raise Refused if the caller has missed a later one."""
+    last = edits[-1]
+    if body.revision not in (None, last.revision):
+        raise Refused(
+            f"{last.by or 'somebody'} has changed {body.key} in the meantime; check its history"
+        )
+    return last.number if body.number is None else body.number
 
 
 def _parse_setting_key(text: str) -> bytes:

@@ -184,7 +184,7 @@ def test_a_validator_of_a_running_program_is_awaited(
     coord_command.steps.append(reject)
     result = coord_command("config", "set", "search", "window", '{"hours": 25}')
     assert result.exit_code == exit_code
-    assert ("coord config undo search window" in result.stderr) == bool(exit_code)
+    assert ("coord config undo search window --if-revision " in result.stderr) == bool(exit_code)
     assert "window: rejected by 1 program" in coord_command("config", "get", "search").stderr
 
 

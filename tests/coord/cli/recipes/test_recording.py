@@ -32,3 +32,12 @@ def test_a_setting_is_written_only_at_the_revision_that_was_seen(coord_command):
     assert "has changed" in coord_command(*command, "2", "--if-revision", "0").stderr
     coord_command(*command, "3", "--if-revision", str(json.loads(first.stdout)["revision"]))
     assert coord_command("config", "get", "search", "rate").stdout == "3\n"
+
+
+def test_the_same_undo_by_two_people_is_done_once(coord_command):
+    coord_command("config", "set", "search", "rate", "1")
+    edit = json.loads(coord_command("config", "set", "search", "rate", "2", "-w", "json").stdout)
+    undo = ("config", "undo", "search", "rate", "--if-revision", str(edit["revision"]))
+    assert coord_command(*undo).exit_code == 0
+    assert "has changed" in coord_command(*undo).stderr
+    assert coord_command("config", "get", "search", "rate").stdout == "1\n"
