@@ -25,7 +25,12 @@ from coord.recipes.parts.setting_history import SettingHistory
 from coord.recipes.registry import Instance
 from coord.testing.local_cluster import started_cluster
 from coord.workers import roles
-from coord.workers.console.coordination.values import show_value, with_hidden_parts
+from coord.workers.console.coordination.values import (
+    preview_value,
+    show_value,
+    with_hidden_parts,
+    without_value,
+)
 from coord.workers.jobs.keys import Places
 from simulation.cluster.actors.users import user_ops, users_on
 from tests.waiting import until
@@ -181,7 +186,8 @@ def test_keys_that_are_no_settings_signals_or_items_are_not_changed(browser, pre
         ('{"n":0.10000000000000000001,"token":"s"}', '{"n":0.1,"token":"t"}',
          '{"n":0.10000000000000000001,"token":"t"}'),
         ("pg://ann:s@db", "pg://ann:(hidden)@db", "pg://ann:s@db"),
-        ("plain", "(hidden)", "(hidden)"),
+        ('{"n":1}', '{"n":1,"token":"(hidden)"}', None),
+        ('{"pg://ann:s@db":1,"n":1}', '{"pg://ann:(hidden)@db":1,"n":2}', None),
         ("pg://ann:s@db", "pg://ann:(hidden)@other", None),
         ('{"token":"s"}', '{"renamed":"(hidden)"}', None),
         ('["secret","a"]', '["a","(hidden)"]', None),
@@ -194,6 +200,18 @@ def test_a_placeholder_never_replaces_a_secret(stored, typed, expected):
             with_hidden_parts(typed.encode(), stored.encode(), shown)
     else:
         assert with_hidden_parts(typed.encode(), stored.encode(), shown).decode() == expected
+
+
+def test_a_copied_placeholder_is_not_stored_as_a_new_setting(browser, prefix):
+    body = {"key": f"config/{prefix}db", "value": '{"password":"(hidden)"}'}
+    assert "enter its secret again" in post(browser, "settings/set", 409, **body)["error"]
+
+
+def test_a_value_that_is_cut_or_too_large_reveals_no_secret():
+    weights = msgspec.json.encode({"x" * 135: 1, f"pg://ann:{'hunter2' * 9}@db": 2})
+    assert "hunter" not in preview_value(b"config/a/b", weights, Places()).value
+    large = show_value(b"config/a/b", b"password=hunter2" * 5_000, Places())
+    assert without_value("Invalid enum value 'password=hunter2'", large) == "Invalid enum value"
 
 
 def test_no_answer_quotes_a_secret_but_quantities_are_shown(browser, prefix):

@@ -236,11 +236,8 @@ async def _plan_change(request: Request, body: SettingChange) -> Plan:
     revision = kv.mod_revision if kv else 0
     if body.revision not in (None, revision):
         raise Refused(f"somebody else has changed {body.key} in the meantime; check its new value")
-    value = body.value.encode()
-    before = None
-    if kv is not None:
-        before = show_value(key, kv.value, space.places)
-        value = with_hidden_parts(value, kv.value, before)
+    before = show_value(key, kv.value, space.places) if kv else None
+    value = with_hidden_parts(body.value.encode(), kv.value if kv else b"", before)
     after = show_value(key, value, space.places)
     prefix, name = settings.split(key)
     verdict = settings.checks(prefix).check(name, value)

@@ -15,6 +15,7 @@ from coord.workers.jobs.fields.depth import check_depth
 from coord.workers.jobs.fields.secret_patterns import (
     HIDDEN,
     hide_secrets,
+    hide_url_secrets,
     is_quantity,
     mentions_secret,
 )
@@ -125,7 +126,10 @@ def _hide_secret_strings(value: object) -> object:
     """Recursively replace each string that mentions or encodes a secret with HIDDEN."""
     match value:
         case dict():
-            return {name: _hide_secret_strings(element) for name, element in value.items()}
+            return {
+                hide_url_secrets(name): _hide_secret_strings(element)
+                for name, element in value.items()
+            }
         case list():
             return [_hide_secret_strings(element) for element in value]
         case str() if mentions_secret(value) or _is_base64_of_secret(value):

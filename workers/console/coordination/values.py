@@ -1,6 +1,6 @@
 """The values of settings as a page shows and edits them. Pure functions.
 
-The invariant: saving a form never replaces a secret with the placeholder that hides it.
+The invariant: saving a form never stores the placeholder that hides a secret.
 """
 
 import re
@@ -11,7 +11,7 @@ from coord.errors import Refused
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.console.coordination.display import VALUE_BYTES_MAX, describe_key, format_value
-from coord.workers.jobs.fields.secret_patterns import HIDDEN, hide_url_secrets
+from coord.workers.jobs.fields.secret_patterns import HIDDEN
 from coord.workers.jobs.keys import Places
 
 _QUOTED_VALUE = re.compile(r"(Invalid (enum )?value) .*", re.DOTALL)
@@ -40,23 +40,25 @@ def preview_value(key: bytes, value: bytes, places: Places) -> SettingValue:
 
 def show_value(key: bytes, value: bytes, places: Places) -> SettingValue:
     """Return a whole value, for a form or a plan."""
-    form, text = format_value(KeyValue(key, value, 0, 0, 0), places, VALUE_BYTES_MAX)
-    return SettingValue(form, hide_url_secrets(text))
+    return SettingValue(*format_value(KeyValue(key, value, 0, 0, 0), places, VALUE_BYTES_MAX))
 
 
 def without_value(message: str, value: SettingValue) -> str:
-    """Return a message about a value. If the value has secrets, the message does not quote it."""
-    return _QUOTED_VALUE.sub(r"\1", message) if value.has_secrets else message
+    """Return a message about a value, which quotes it only if all of it may be shown."""
+    is_shown = value.value and not value.has_secrets
+    return message if is_shown else _QUOTED_VALUE.sub(r"\1", message)
 
 
-def with_hidden_parts(typed: bytes, stored: bytes, shown: SettingValue) -> bytes:
+def with_hidden_parts(typed: bytes, stored: bytes, shown: SettingValue | None) -> bytes:
     """Return a typed value in which each unchanged field has its stored value again.
+
+    `shown` is None if no value is stored.
 
     Raises:
         Refused: a part that was changed still contains the placeholder.
     """
-    if not shown.has_secrets:
-        return typed
+    if shown is None or not shown.has_secrets:
+        return _without_placeholder(typed)
     return _restore(typed, stored, (shown.value or HIDDEN).encode())
 
 
@@ -71,6 +73,8 @@ def _restore(typed: bytes, stored: bytes, shown: bytes) -> bytes:
     except UNREADABLE:
         # The elements of a list have no names, so a changed list cannot be matched with the old.
         return _without_placeholder(typed)
+    for name in typed_fields.keys() - stored_fields.keys():
+        _without_placeholder(name.encode())  # the name can be a URL with a password
     fields = {
         name: _restore(bytes(value), bytes(stored_fields[name]), bytes(shown_fields[name]))
         if name in stored_fields and name in shown_fields
