@@ -87,7 +87,7 @@ def test_a_setting_is_edited_and_undone_across_a_conflict_and_a_killed_leader(sh
     phone.confirm("td button", "Undo")
     assert stored(shop, key) == "60"
     phone.click("td a", key)
-    phone.wait_for("caption", "2 accepted")
+    phone.wait_for("caption", "2 compatible")
 
 
 def test_each_type_has_its_field(shop, phone):

@@ -98,7 +98,7 @@ class Window:
             raise ValueError("longer than a day")
 
 
-def test_a_running_program_accepts_or_rejects_an_edit(browser, prefix, monkeypatch):
+def test_only_the_rejection_by_a_validator_is_certain(browser, prefix, monkeypatch):
     config = Config(browser.jobs.client, prefix)
     config.setting("window", Window, Window())
     key = f"{prefix}window"
@@ -118,7 +118,7 @@ def test_a_running_program_accepts_or_rejects_an_edit(browser, prefix, monkeypat
         assert programs() == [(process_name(), "rejected")]
         monkeypatch.setattr("coord.workers.actions.recipes.REJECTION_WAIT_S", 0)
         post(browser, "settings/set", key=key, value='{"hours":2}')
-        assert programs() == [(process_name(), "accepted")]
+        assert programs() == [(process_name(), "unconfirmed")]
 
 
 def test_of_two_edits_of_one_revision_only_one_is_written(browser, prefix):

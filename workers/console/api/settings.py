@@ -37,7 +37,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 SETTINGS_LISTED = 50
 PROGRAMS_LISTED = 50
 Revision = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
-_TAKES_EFFECT = "Running programs will use this value immediately."
+_TAKES_EFFECT = "Running programs switch to this value immediately, unless they reject it."
 
 
 class SettingPage(msgspec.Struct, frozen=True):
@@ -160,7 +160,7 @@ def _filter_keys(keys: list[bytes], search: str) -> list[bytes]:
 
 @operation("GET /settings/details")
 async def show_setting(request: Request, key: str) -> SettingDetails:
-    """Return a setting with its history, and the programs that accept or reject its value."""
+    """Return a setting with its history, and the running programs that use it."""
     space = await KeySpace.of(console_of(request).jobs)
     raw_key = _parse_setting_key(key)
     settings = await Settings.read(space)

@@ -1,4 +1,4 @@
-"""Reads settings with their declarations, and the programs that accept or reject them.
+"""Reads settings with their declarations, and what is known about the programs that use them.
 
 A setting is a key under `config/`, under the prefix of a declared `Config`, or with recorded edits.
 The console changes no other key.
@@ -29,6 +29,7 @@ from coord.workers.console.coordination.values import (
 )
 
 PREFIX = SETTINGS_PREFIX.encode()
+ProgramState = Literal["rejected", "unconfirmed", "compatible", "default"]
 
 
 class SettingRow(msgspec.Struct, frozen=True):
@@ -58,14 +59,15 @@ class SettingRow(msgspec.Struct, frozen=True):
 
 
 class SettingProgram(msgspec.Struct, frozen=True):
-    """A running program that uses a setting, and what it makes of the stored value.
+    """A running program that uses a setting. `name` is empty for a program of 0.13.0.
 
-    The state is "unknown" if the program has its own validator, and the user may not read its
-    report. `name` is empty for a program of 0.13.0.
+    Programs report only rejections, and a report can be late or forbidden. A value that fits the
+    type is therefore "compatible" only if the program has no validator of its own, and otherwise
+    "unconfirmed". Neither state says that the program has received the value.
     """
 
     name: str
-    state: Literal["rejected", "unknown", "accepted", "default"]
+    state: ProgramState
     type: str
     error: str = ""
 
@@ -177,20 +179,18 @@ class Settings:
         """Return the running programs that use a setting; first those that reject its value."""
         reports = _about(kv, rejections)
         rejecting = {report.program for report in reports}
-        sees_reports = self._space.may_read_all(_rejections_of(key))
         programs = []
         for declared in self._declarations_over(key):
             for setting in DeclaredConfig.decode(declared.details).settings:
                 if declared.prefix + setting.name.encode() != key:
                     continue
                 error = self._without_value(setting.find_error(kv.value), kv) if kv else ""
-                is_certain = sees_reports or setting.type.is_exact
                 for name in declared.programs:
-                    state: Literal["rejected", "unknown", "accepted", "default"] = "default"
+                    state: ProgramState = "default"
                     if error or name in rejecting:
                         state = "rejected"
                     elif kv is not None:
-                        state = "accepted" if is_certain else "unknown"
+                        state = "compatible" if setting.type.is_exact else "unconfirmed"
                     programs.append(SettingProgram(name, state, str(setting.type), error))
         named = {program.name for program in programs}
         undeclared = (report.program for report in reports if report.program not in named)

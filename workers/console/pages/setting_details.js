@@ -1,4 +1,4 @@
-// One setting: the form for its value, the programs that accept or reject it, and its history.
+// One setting: the form for its value, the programs that use it, and its history.
 
 import { get } from "./api.js";
 import { badge, emptyText, facts, keepFocus, pageHeader, section, table } from "./components.js";
@@ -14,6 +14,10 @@ const LINE_CHARS_MAX = 60; // a longer text gets a field with several lines
 const HINTS = {
   json: "The value is JSON.",
   timedelta: "Seconds, or a duration such as PT5M.",
+};
+const REMARKS = {
+  rejected: "Its log has the reason.",
+  unconfirmed: "The value fits the type, but the program also has checks of its own.",
 };
 
 let isSaving = false; // the new revision is then the user's own, and no conflict
@@ -157,7 +161,7 @@ function input({ kind, choices, minimum, maximum }, text, stored) {
 function programs({ programs, program_counts: counts }) {
   if (!programs.length) return emptyText("No running program declares this setting.");
   const hasSeveralTypes = new Set(programs.map((each) => each.type)).size > 1;
-  const remark = ({ state, error }) => error || (state === "rejected" && "Its log has the reason.");
+  const remark = ({ state, error }) => error || REMARKS[state];
   const columns = [
     ["program", (each) => [each.name || "(unnamed)", hasSeveralTypes && h("small", null, each.type)], "long"],
     ["state", (each) => [badge(each.state), remark(each) && h("small", null, remark(each))], "long"],
