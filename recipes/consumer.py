@@ -26,6 +26,7 @@ from coord.recipes.gates.admission import Admission
 from coord.recipes.gates.condition_tree import refuse_namesakes
 from coord.recipes.gates.gate import Gate as ConditionGate
 from coord.recipes.gates.queue_gate import STATE, QueueGate
+from coord.recipes.gates.signal_gate import SignalGate
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.declarations import Declaration, RecipeKind
 from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
@@ -53,9 +54,10 @@ class Marker:
 
 
 class ConsumerDetails(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What a consumer declares besides its queue: the name of its own gate, if it has one."""
+    """What a consumer declares besides its queue: its own gate's name, or a signal gate's key."""
 
     gate: str = ""
+    signal: str = ""
 
 
 class Consumer:
@@ -97,7 +99,8 @@ class Consumer:
             client, self._claimer, line, name.encode(), admission.wait, self._arrival
         )
         own_gate = gate._text_name if isinstance(gate, ConditionGate) else ""
-        details = msgspec.json.encode(ConsumerDetails(own_gate))
+        signal = gate._key.decode(errors="replace") if isinstance(gate, SignalGate) else ""
+        details = msgspec.json.encode(ConsumerDetails(own_gate, signal))
         self._declaration = Declaration(client, RecipeKind.QUEUE, queue.prefix, details)
 
     @property

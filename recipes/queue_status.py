@@ -107,6 +107,18 @@ class GateRecord(msgspec.Struct, frozen=True):
         return None
 
 
+class SignalGateRecord(msgspec.Struct, frozen=True):
+    """A consumer's `SignalGate`, by its key. `message` is None while it is closed."""
+
+    name: str
+    message: bytes | None
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether it holds back the consumer."""
+        return self.message is None
+
+
 async def read_queue_status(
     client: KeyStore, prefix: bytes, details: Iterable[bytes] = ()
 ) -> QueueStatus:
@@ -128,7 +140,21 @@ async def read_queue_status(
 
 def gate_names(prefix: bytes, details: Iterable[bytes]) -> list[str]:
     """Return the names of a queue's stored gate, and of the gates in its consumers' `details`."""
-    return sorted({id_text(prefix + NAME), *filter(None, map(_own_gate, details))})
+    own_gates = {_decode_details(each).gate for each in details} - {""}
+    return sorted({id_text(prefix + NAME), *own_gates})
+
+
+def signal_gate_keys(details: Iterable[bytes]) -> list[str]:
+    """Return the keys of the signal gates in the `details` of consumers."""
+    return sorted({_decode_details(each).signal for each in details} - {""})
+
+
+async def read_signal_gates(client: KeyStore, keys: Sequence[str]) -> list[SignalGateRecord]:
+    """Read signal gates together."""
+    kvs = await read_keys(client, [key.encode() for key in keys])
+    return [
+        SignalGateRecord(key, kv.value if kv else None) for key, kv in zip(keys, kvs, strict=True)
+    ]
 
 
 async def read_gates(client: KeyStore, names: Sequence[str]) -> list[GateRecord]:
@@ -186,8 +212,8 @@ async def read_dead_items(queue: Queue, items: Sequence[str]) -> list[DeadItem]:
     ]
 
 
-def _own_gate(details: bytes) -> str:
+def _decode_details(details: bytes) -> ConsumerDetails:
     try:
-        return msgspec.json.decode(details, type=ConsumerDetails).gate
+        return msgspec.json.decode(details, type=ConsumerDetails)
     except UNREADABLE:
-        return ""
+        return ConsumerDetails()

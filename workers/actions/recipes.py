@@ -19,7 +19,14 @@ from coord.recipes.parts.setting_checks import SettingChecks
 from coord.recipes.parts.setting_history import SettingHistory
 from coord.recipes.parts.setting_rejections import wait_for_rejection
 from coord.recipes.queue import Queue
-from coord.recipes.queue_status import GateRecord, gate_names, read_gates
+from coord.recipes.queue_status import (
+    GateRecord,
+    SignalGateRecord,
+    gate_names,
+    read_gates,
+    read_signal_gates,
+    signal_gate_keys,
+)
 from coord.recipes.registry import Registry
 from coord.recipes.services.records import Drain
 from coord.workers.jobs.activity import Activity, ActivityLog
@@ -137,8 +144,10 @@ class RecipeActions:
         await self._activity.record(action, kind, key.decode(errors="backslashreplace"), detail)
 
 
-async def find_gate_with_signal(client: KeyStore, prefix: bytes, key: str) -> GateRecord:
-    """Return the gate of a queue whose condition has a signal, so that no other key is written.
+async def find_gate_with_signal(
+    client: KeyStore, prefix: bytes, key: str
+) -> GateRecord | SignalGateRecord:
+    """Return the gate of a queue that waits for a signal, so that no other key is written.
 
     Raises:
         Refused: the queue has no such gate.
@@ -146,6 +155,8 @@ async def find_gate_with_signal(client: KeyStore, prefix: bytes, key: str) -> Ga
     details = []
     with if_permitted():  # members of 0.13.0 know no permissions for declarations
         details = [declared.details for declared in await read_declarations(client, prefix)]
+    if key in signal_gate_keys(details):
+        return (await read_signal_gates(client, [key]))[0]
     for name in gate_names(prefix, details):
         with if_permitted():
             (gate,) = await read_gates(client, [name])

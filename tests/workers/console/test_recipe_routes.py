@@ -18,7 +18,7 @@ from coord.client.auth import permission
 from coord.client.driver import Driver
 from coord.errors import Refused
 from coord.process.user import on_behalf_of, process_name
-from coord.recipes import Config, Consumer, Gate, Queue, Registry, Signal
+from coord.recipes import Config, Consumer, Gate, Queue, Registry, Signal, SignalGate
 from coord.recipes.parts.declarations import RecipeKind
 from coord.recipes.parts.setting_declarations import DeclaredConfig, DeclaredSetting
 from coord.recipes.parts.setting_history import SettingHistory
@@ -274,6 +274,28 @@ def test_the_own_gate_of_a_consumer_is_shown_and_signalled(browser, prefix):
         assert (details["queue"]["closed_gates"], details["holders"]) == (0, {"worker-1": 1})
 
 
+def test_the_signal_gate_of_a_consumer_is_shown_and_opened(browser, prefix):
+    client = browser.jobs.client
+    queue = Queue(client, f"{prefix}mail/")
+    signal = {"prefix": f"{prefix}mail/", "key": f"{prefix}go"}
+
+    def shown():
+        details = get(browser, "items/details", prefix=signal["prefix"])
+        (gate,) = details["gates"]
+        condition = gate["condition"]
+        return details["queue"]["closed_gates"], condition["may_signal"], condition["message"]
+
+    browser.call(lambda: queue.put("hello"))
+    with running(browser, client.session()) as session:
+        consumer = Consumer(queue, session, "worker-1", SignalGate(client, signal["key"]))
+        assert not browser.call(consumer.try_take)
+        assert shown() == (1, True, "")
+        token = post(browser, "items/signal?preview=true", **signal)["token"]
+        post(browser, f"items/signal?expect={token}", **signal, message="tested")
+        assert browser.call(consumer.try_take)
+        assert shown() == (0, False, "tested")
+
+
 @contextmanager
 def own_console(folder):
     with (
@@ -376,6 +398,7 @@ def test_a_page_needs_few_round_trips_with_a_thousand_of_everything(tmp_path, mo
         "services": 3,
         "services?after=services/web/host-5": 5,
         "items": 5,
+        "items?closed=true": 7,
         "items/details?prefix=queues/mail/": 7,
         "partitions": 2,
         "partitions/details?prefix=logs/": 2,
@@ -400,6 +423,13 @@ def test_a_page_needs_few_round_trips_with_a_thousand_of_everything(tmp_path, mo
                 client.txn(success=steps)
         monkeypatch.setattr(Driver, "read", count_read)
         assert {path: count(path) for path in budgets} == budgets
+        for name in ("q900", "q999"):  # the second is the 1,001st queue
+            gate = Queue(browser.jobs.client, f"queues/{name}/").gate
+            browser.call(partial(gate.set, Signal("go")))
+        first = get(browser, "items", closed="true")
+        second = get(browser, "items", closed="true", after=first["after"])
+        closed = [[row["prefix"] for row in page["queues"]] for page in (first, second)]
+        assert (closed, second["after"]) == ([["queues/q900/"], ["queues/q999/"]], "")
         assert get(browser, "settings/values")["count"] == 1_000
         assert get(browser, "services")["services"][0]["healthy"] == 1_000
         for path, rows, name in (

@@ -11,6 +11,7 @@ from coord.errors import Refused
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_each
 from coord.recipes.queue import Queue, id_bytes, id_text
+from coord.recipes.queue_status import GateRecord
 from coord.workers.actions.plan import Change, Plan
 from coord.workers.actions.recipes import find_gate_with_signal
 from coord.workers.console.console import console_of
@@ -20,6 +21,7 @@ from coord.workers.console.coordination.item_queues import (
     DeadItemRow,
     ItemGate,
     ItemQueueRow,
+    count_closed_gates,
     count_held,
     describe_dead_items,
     find_command_queues,
@@ -31,6 +33,7 @@ from coord.workers.console.coordination.key_space import KeySpace, prefix_span
 from coord.workers.console.operation import After, Body, Done, operation
 
 PAGE_ROWS = 50
+QUEUES_SEARCHED = 1_000
 
 
 class ItemQueuePage(msgspec.Struct):
@@ -82,17 +85,29 @@ class DeadItemName(Body, frozen=True):
 
 
 @operation("GET /items")
-async def list_item_queues(request: Request, after: After = "") -> ItemQueuePage:
-    """Return a page of the queues that consumers declare, and of those under `queues/`."""
+async def list_item_queues(
+    request: Request, closed: bool = False, after: After = ""
+) -> ItemQueuePage:
+    """Return a page of the queues that consumers declare, and of those under `queues/`.
+
+    With `closed`, it examines up to 1,000 queues, and returns those that have a closed gate. An
+    empty page can then be followed by another.
+    """
     space = await KeySpace.of(console_of(request).jobs)
     start = parse_key(after)
     consumers = await read_consumers(space)
-    prefixes = await find_command_queues(space, start, PAGE_ROWS + 1)
-    page = sorted(prefix for prefix in {*prefixes, *consumers} if prefix >= start)
+    limit = QUEUES_SEARCHED if closed else PAGE_ROWS
+    stored = await find_command_queues(space, start, limit + 1)
+    prefixes = sorted(prefix for prefix in {*stored, *consumers} if prefix >= start)
+    matches = prefixes[:limit]
+    if closed:
+        counts = await count_closed_gates(space, matches, consumers)
+        matches = [prefix for prefix in matches if counts[prefix]]
+    remaining = matches[PAGE_ROWS:] or prefixes[limit:]
     return ItemQueuePage(
-        queues=await read_rows(space, page[:PAGE_ROWS], consumers),
+        queues=await read_rows(space, matches[:PAGE_ROWS], consumers),
         is_partial=not space.may_read_all(PREFIX),
-        after=key_text(page[PAGE_ROWS]) if len(page) > PAGE_ROWS else "",
+        after=key_text(remaining[0]) if remaining else "",
     )
 
 
@@ -118,13 +133,14 @@ async def show_item_queue(request: Request, prefix: str, after: After = "") -> I
 async def _plan_signal(request: Request, body: ItemSignal) -> Plan:
     queue = _open_queue(request, body.prefix)
     gate = await find_gate_with_signal(queue.client, queue.prefix, body.key)
-    declaration = id_bytes(gate.name) + b"/declared"
-    reads = [ops.get(key, keys_only=True) for key in (declaration, body.key)]
-    declared, sent = map(only, await read_each(queue.client, reads))
-    revisions = [kv.mod_revision if kv else 0 for kv in (declared, sent)]
+    reads = [ops.get(body.key, keys_only=True)]
+    if isinstance(gate, GateRecord):
+        reads.append(ops.get(id_bytes(gate.name) + b"/declared", keys_only=True))
+    kvs = map(only, await read_each(queue.client, reads))
+    revisions = [kv.mod_revision if kv else 0 for kv in kvs]
     return Plan(
         question=f"Send the signal {body.key}?",
-        rows=[Change(body.key, "sent before" if sent else "not sent", "sent")],
+        rows=[Change(body.key, "sent before" if revisions[0] else "not sent", "sent")],
         effects=[f"Once the gate's condition is met, consumers take the items of {body.prefix}."],
         refusal="" if gate.is_closed else "The gate is already open.",
         targets=revisions,

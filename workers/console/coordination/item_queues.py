@@ -25,10 +25,13 @@ from coord.recipes.queue import Queue, id_bytes, id_text
 from coord.recipes.queue_status import (
     COMMAND_PREFIX,
     GateRecord,
+    SignalGateRecord,
     blockers_of,
     gate_names,
     read_dead_items,
     read_gates,
+    read_signal_gates,
+    signal_gate_keys,
 )
 from coord.workers.console.coordination.display import error_text, key_text, without_secrets
 from coord.workers.console.coordination.key_space import KEYS_SEARCHED, KeySpace, prefix_span
@@ -88,7 +91,7 @@ class ItemGate(msgspec.Struct):
         name: its name.
         is_closed: whether it holds back new items.
         is_for_batches: whether it closes again after each batch.
-        since_unix_ms: when it was declared, or when it opened.
+        since_unix_ms: when it was declared, or when it opened; 0 for a signal gate.
         condition: null if the user may not read the keys that it depends on.
         awaited: the unfinished items that it has waited for.
     """
@@ -144,13 +147,27 @@ async def read_rows(
     counts = batched(
         (reply.count for reply in await read_each(space.client, reads)), 4, strict=True
     )
-    names = {prefix: _readable_gates(space, prefix, consumers) for prefix in prefixes}
-    gates = await read_gates(space.client, [*some for some in names.values()])
-    closed = {gate.name for gate in gates if gate.is_closed}
+    closed = await count_closed_gates(space, prefixes, consumers)
     return [
-        ItemQueueRow(key_text(prefix), ready, held, done, dead, len(closed & {*names[prefix]}))
+        ItemQueueRow(key_text(prefix), ready, held, done, dead, closed[prefix])
         for prefix, (ready, held, done, dead) in zip(prefixes, counts, strict=True)
     ]
+
+
+async def count_closed_gates(
+    space: KeySpace, prefixes: Sequence[bytes], consumers: Mapping[bytes, list[Declared]]
+) -> dict[bytes, int]:
+    """Count the closed gates of each of some queues together."""
+    names = {prefix: _readable_gates(space, prefix, consumers) for prefix in prefixes}
+    keys = {prefix: _readable_signal_gates(space, prefix, consumers) for prefix in prefixes}
+    gates = await read_gates(space.client, [*some for some in names.values()])
+    signal_gates = await read_signal_gates(space.client, [*some for some in keys.values()])
+    closed_names = {gate.name for gate in gates if gate.is_closed}
+    closed_keys = {gate.name for gate in signal_gates if gate.is_closed}
+    return {
+        prefix: len(closed_names & {*names[prefix]}) + len(closed_keys & {*keys[prefix]})
+        for prefix in prefixes
+    }
 
 
 async def read_item_gates(
@@ -158,11 +175,14 @@ async def read_item_gates(
 ) -> list[ItemGate]:
     """Read the gates of one queue, with what they wait for."""
     records = await read_gates(space.client, _readable_gates(space, prefix, consumers))
-    return [
+    gates = [
         await _describe_gate(space, prefix, record)
         for record in records
         if record.declared or record.opening
     ]
+    keys = _readable_signal_gates(space, prefix, consumers)
+    signal_gates = await read_signal_gates(space.client, keys)
+    return gates + [_describe_signal_gate(space, gate) for gate in signal_gates]
 
 
 async def count_held(space: KeySpace, prefix: bytes) -> dict[str, int]:
@@ -197,6 +217,34 @@ def _readable_gates(
 ) -> list[str]:
     names = gate_names(prefix, (declared.details for declared in consumers.get(prefix, ())))
     return [name for name in names if space.may_read_all(id_bytes(name) + b"/")]
+
+
+def _readable_signal_gates(
+    space: KeySpace, prefix: bytes, consumers: Mapping[bytes, list[Declared]]
+) -> list[str]:
+    keys = signal_gate_keys(declared.details for declared in consumers.get(prefix, ()))
+    return [key for key in keys if space.may_read(key.encode())]
+
+
+def _describe_signal_gate(space: KeySpace, gate: SignalGateRecord) -> ItemGate:
+    key = gate.name.encode()
+    condition = ItemCondition(
+        kind="signal",
+        subject=gate.name,
+        value=int(not gate.is_closed),
+        target=1,
+        is_met=not gate.is_closed,
+        message=preview_value(key, gate.message or b"", space.places).value,
+        may_signal=gate.is_closed and space.may_write(key),
+    )
+    return ItemGate(
+        name=key_text(key),
+        is_closed=gate.is_closed,
+        is_for_batches=False,
+        since_unix_ms=0,
+        condition=condition,
+        awaited=[],
+    )
 
 
 async def _describe_gate(space: KeySpace, prefix: bytes, record: GateRecord) -> ItemGate:

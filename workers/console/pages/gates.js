@@ -13,12 +13,15 @@ export const topic = "all"; // conditions can depend on queues and jobs
 export const title = () => "Gates";
 
 export async function load() {
-  const [gates, { queues }] = await Promise.all([get("/api/v1/gates"), getIfAllowed("/api/v1/items", { queues: [] })]);
-  return { gates, closedItemQueues: queues.filter((queue) => queue.closed_gates) };
+  const [gates, { queues, after }] = await Promise.all([
+    get("/api/v1/gates"),
+    getIfAllowed("/api/v1/items?closed=true", { queues: [], after: "" }),
+  ]);
+  return { gates, closedItemQueues: queues, after };
 }
 
 /** @param {Loaded<typeof load>} data */
-export function view({ gates, closedItemQueues }, _route, { refresh }) {
+export function view({ gates, closedItemQueues, after }, _route, { refresh }) {
   return [
     pageHeader(
       "Gates",
@@ -50,6 +53,8 @@ export function view({ gates, closedItemQueues }, _route, { refresh }) {
           closedItemQueues.map(({ prefix }) => h("li", null, link(withQuery("/items", { prefix }), prefix))),
         ),
       ),
+    after && h("p", null, link(withQuery("/items", { after }), "Further item queues"), " may have closed gates."),
+    h("p", { class: "quiet" }, "A gate of the recipes is listed here only while it blocks an item queue."),
   ];
 }
 
