@@ -150,18 +150,20 @@ async def find_gate_with_signal(
     """Return the gate of a queue that waits for a signal, so that no other key is written.
 
     Raises:
-        Refused: the queue has no such gate.
+        Refused: the queue has no such gate, or the user may not read it.
     """
     details = []
     with if_permitted():  # members of 0.13.0 know no permissions for declarations
         details = [declared.details for declared in await read_declarations(client, prefix)]
     if key in signal_gate_keys(details):
         return (await read_signal_gates(client, [key]))[0]
-    for name in gate_names(prefix, details):
+    names = gate_names(prefix, details)
+    for name in names:
         with if_permitted():
             (gate,) = await read_gates(client, [name])
             if key in gate.signals:
                 return gate
+    await read_gates(client, names)  # raises if the gate may be one that the user cannot read
     queue = prefix.decode(errors="backslashreplace")
     raise Refused(f"no gate of the queue {queue} waits for the signal {key!r:.200}")
 

@@ -333,7 +333,7 @@ def test_each_user_reads_and_changes_only_what_its_roles_allow(tmp_path):
             log_in(user)
             for path, body in (changes | {"items/discard": item}).items():
                 reply = browser.http.post(f"/api/v1/{path}", json=body, headers=browser.headers)
-                assert reply.status_code in (403, 409), (user, path)
+                assert reply.status_code == 403, (user, path)
             assert {bool(get(browser, path)[rows]) for path, rows in lists.items()} == {
                 user == "reader"
             }
