@@ -1,4 +1,4 @@
-"""The simulators and fault tests of coord itself; see docs/internals/simulation.md.
+"""The simulators and fault tests of coord itself; see simulation/README.md.
 
 This package is not in the wheel. Applications test with `coord.testing` and the test kit.
 

@@ -191,7 +191,8 @@ class ForEach(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=15):
     in the first column, and puts with the same sequence in the others.
 
     The reply is the same as for the expanded transaction. If no row was skipped, `replies` contains
-    only the reply to the first sequenced put.
+    only the reply to the first sequenced put. The sequence number increases by the number of
+    columns with each row.
     """
 
     columns: Annotated[tuple[Column, ...], Meta(min_length=1, max_length=limits.TXN_OPS_MAX)]

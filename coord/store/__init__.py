@@ -1,7 +1,7 @@
 """The replicated state machine: revisioned keys, leases, claims, watches, and numbered writes.
 
 It is deterministic, and no answer depends on which data a member keeps on disk. See
-docs/internals/store.md.
+ARCHITECTURE.md.
 
 state_machine, state             turn entries into replies; the replicated state
 operations/                      what each request does

@@ -14,9 +14,6 @@ import pytest
 from coord.cli.nodes.serve import serve
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = "".join(
-    (ROOT / "docs" / "operations" / name).read_text() for name in ("cluster.md", "recovery.md")
-)
 FILES = ROOT / "deploy"
 OPTIONS = {
     option
@@ -26,9 +23,10 @@ OPTIONS = {
 }
 
 
-def test_the_pages_name_every_script() -> None:
+def test_the_readme_names_every_script() -> None:
     scripts = [file.name for file in FILES.glob("scripts/*.sh")]
-    assert [name for name in scripts if f"[{name}](../../deploy/scripts/{name})" not in PAGE] == []
+    page = (FILES / "README.md").read_text()
+    assert [name for name in scripts if f"[{name}](scripts/{name})" not in page] == []
 
 
 @pytest.mark.parametrize("script", sorted(FILES.glob("scripts/*.sh")), ids=lambda file: file.stem)
