@@ -4,12 +4,22 @@ It uses the test kit, where the real worker and store run on a virtual clock. Re
 form other batches on a busy machine. So the network and the loop of a child are not counted.
 """
 
+import gc
+import itertools
 import json
 import sys
+import time
 from collections import Counter
 
-from coord.testing.local import LocalClient
-from coord.workers import App, Kit
+# The worker also measures real durations, which decide the sizes of its batches. So each look at
+# these clocks takes a microsecond, on any machine. Modules bind them during their import.
+_nanoseconds = itertools.count(10**12, 1000)
+time.monotonic_ns = time.perf_counter_ns = lambda: next(_nanoseconds)
+time.monotonic = time.perf_counter = lambda: next(_nanoseconds) / 1e9
+gc.disable()  # a collection would run the finalizers of an earlier case
+
+from coord.testing.local import LocalClient  # noqa: E402
+from coord.workers import App, Kit  # noqa: E402
 
 BULK_JOBS = 100
 REQUESTS = {LocalClient._read.__code__: "reads", LocalClient._write.__code__: "writes"}
