@@ -4,7 +4,8 @@ from collections.abc import Mapping
 
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.codec import Undecodable
-from coord.workers.jobs.fields.type_notes import NOTE_HEADER
+from coord.workers.jobs.errors import RefusedValue
+from coord.workers.jobs.fields.type_notes import NOTE_HEADER, read_refusal
 from coord.workers.jobs.job import Job, JobOutcome, type_notes_of
 
 RESULT_NOTE = "@result"  # in place of the name of an argument
@@ -38,6 +39,14 @@ def unseal_note(codecs: Codecs | None, job: str, name: str, stored: str) -> str:
         return stored if codecs is None else str(codecs.decode(job, _describe(name), stored))
     except Undecodable:
         return UNREADABLE_NOTE
+
+
+def check_result_kept(codecs: Codecs | None, outcome: JobOutcome, plain: object) -> None:
+    """Raise RefusedValue if a decoded result is only the text that replaces a refused one."""
+    if outcome._type_note and isinstance(plain, str):
+        note = unseal_note(codecs, outcome.name, RESULT_NOTE, outcome._type_note)
+        if refusal := read_refusal(note, plain):
+            raise RefusedValue(refusal)
 
 
 def unseal_note_headers(

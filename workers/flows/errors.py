@@ -10,6 +10,7 @@ from typing import Any
 
 from coord.errors import Misuse, Refused
 from coord.workers.errors import Cancelled as Cancelled
+from coord.workers.functions.context import NoRetry
 
 
 class StepFailed(Exception):
@@ -52,6 +53,10 @@ class StepFailedGroup(StepFailed, ExceptionGroup[StepFailed]):
 
 class Suspended(BaseException):
     """Exits a durable function that will continue later. Its further calls are ignored."""
+
+
+class UnintendedFailure(NoRetry):
+    """Ends a function permanently, but not deliberately, so that its parent undoes nothing."""
 
 
 class StepKeyExpired(BaseException):

@@ -16,6 +16,7 @@ from coord.errors import Misuse
 from coord.workers.errors import BadArguments
 from coord.workers.functions.context import Context, body_here, is_replaying
 from coord.workers.functions.hints import FlowClass, Hints, signature_of
+from coord.workers.jobs.errors import RefusedValue
 lazy from coord.workers.functions.call import Defaults, SetArguments
 lazy from coord.workers.jobs.fields.depth import (
     TOO_DEEP,
@@ -205,7 +206,7 @@ class Signature:
         """Return the type note of a result; `is_passed_on` if other functions may receive it.
 
         Raises:
-            BadArguments: a private attribute or an excluded field would change on arrival.
+            RefusedValue: a private attribute or an excluded field would change on arrival.
         """
         hint = UNKNOWN if is_passed_on else self.declared_result
         return self._describe("the result", result, hint, lambda: to_plain(result))
@@ -241,7 +242,9 @@ class Signature:
         if is_argument and is_replaying():
             note = OptionalNote(note)
         elif refusal := writer.find_refusal():
-            raise BadArguments(f"{self._name}: {subject}: {refusal}")
+            if is_argument:
+                raise BadArguments(f"{self._name}: {subject}: {refusal}")
+            raise RefusedValue(refusal)
         if writer.undeclared and is_argument and body_here.get() is None:
             raise BadArguments(
                 f"{self._name}: {subject} has a {writer.undeclared.__qualname__}, which would "

@@ -37,7 +37,7 @@ from coord.errors import CoordError, Misuse, Refused
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.workers.codecs.chain import OUTPUT, RESULT, Codecs, run_without_blocking
-from coord.workers.codecs.type_notes import RESULT_NOTE, pad_note, unseal_note
+from coord.workers.codecs.type_notes import RESULT_NOTE, check_result_kept, pad_note, unseal_note
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
 from coord.workers.functions.context import (
     body_here,
@@ -185,7 +185,7 @@ class AsyncJobHandle[R]:
             JobFailed: the job did not succeed; the message says why.
             TimeoutError: the job has not ended in time. It is not cancelled.
             UnknownJob: the job does not exist, or its result has expired.
-            NotKept: the job does not store its result, as with `result_ttl=0`.
+            NotKept: the result is not stored, as with `result_ttl=0`, or if it would have changed.
             Undecodable, StorageUnavailable: the codecs cannot read the result.
         """
         timeout_s = to_seconds("timeout", timeout)
@@ -534,7 +534,7 @@ class JobHandle[R]:
             JobFailed: the job did not succeed; the message says why.
             TimeoutError: the job has not ended in time. It is not cancelled.
             UnknownJob: the job does not exist, or its result has expired.
-            NotKept: the job does not store its result, as with `result_ttl=0`.
+            NotKept: the result is not stored, as with `result_ttl=0`, or if it would have changed.
             Undecodable, StorageUnavailable: the codecs cannot read the result.
             Misuse: this call would block the event loop that is running in this thread.
         """
@@ -754,7 +754,7 @@ def result_of(
 
     Raises:
         JobFailed: the job did not succeed.
-        NotKept: its result is stored in pages with its pipeline.
+        NotKept: its result is stored in pages with its pipeline, or would arrive changed.
     """
     return restore_result_type(
         job_id, ending.name, decode_noted_result(job_id, ending, codecs), returns
@@ -769,10 +769,10 @@ def decode_noted_result(job_id: JobId, outcome: JobOutcome, codecs: Codecs | Non
         plain = msgspec.msgpack.decode(outcome.result_msgpack)
     else:
         plain = msgspec.json.decode(outcome.result)
-    if codecs is None:
-        return NotedValue(plain, outcome._type_note)
-    note = unseal_note(codecs, outcome.name, RESULT_NOTE, outcome._type_note)
-    return NotedValue(codecs.decode(outcome.name, RESULT, plain), note)
+    if codecs is not None:
+        plain = codecs.decode(outcome.name, RESULT, plain)
+    check_result_kept(codecs, outcome, plain)
+    return NotedValue(plain, unseal_note(codecs, outcome.name, RESULT_NOTE, outcome._type_note))
 
 
 def restore_result_type(job_id: JobId, name: str, noted: NotedValue, returns: Any) -> Any:

@@ -20,9 +20,10 @@ from coord.recipes.progress import Progress
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import unseal_async
 from coord.workers.jobs.calls.checks import check_whole
-from coord.workers.jobs.errors import JobFailed
+from coord.workers.jobs.errors import JobFailed, RefusedValue
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.fields.type_notes import read_refusal
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.queries.lookup import find_moved, find_surely
@@ -85,11 +86,14 @@ async def decode_published(
 
     Raises:
         Misuse: the value is not of that type; the message begins with `subject`.
+        NotKept: an object within it would arrive with a changed attribute.
         Undecodable, StorageUnavailable: see Codec.
     """
     plain = msgspec.msgpack.decode(await unseal_async(codecs, stored.value))
     if stored.note and not allowed_by(kind).is_plain:
         note = msgspec.msgpack.decode(await unseal_async(codecs, stored.note))
+        if allowed_by(kind).members and (refusal := read_refusal(note, plain)):
+            raise RefusedValue(refusal)
         if (value := read_with_note(note, plain, kind, "")) is not UNREAD:
             return value
     try:

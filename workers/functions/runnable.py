@@ -33,10 +33,10 @@ from coord.workers.functions.context import (
     NoRetry,
     NotYetSealed,
     PreviousItem,
+    PreviousItemWithoutResult,
     Running,
     Skip,
     Snooze,
-    UnintendedFailure,
     job_here,
     part_of,
     unwrap_group,
@@ -44,6 +44,7 @@ from coord.workers.functions.context import (
 from coord.workers.functions.function import explain_forbidden_queue
 from coord.workers.functions.hooks import Hooks, as_blocking, select_enqueue_hooks
 from coord.workers.jobs.calls.options import JobOptions, options_like
+from coord.workers.jobs.errors import RefusedValue
 from coord.workers.jobs.fields.headers import MODULE
 from coord.workers.jobs.job import Job, JobId, own_args, type_notes_of
 lazy from coord.workers.codecs.codec import StorageMisconfigured, StorageUnavailable, Undecodable
@@ -63,9 +64,11 @@ lazy from coord.workers.jobs.calls.result_references import named_results
 lazy from coord.workers.jobs.fields.encoded import SEAL
 lazy from coord.workers.jobs.fields.stage_note import StageNote
 lazy from coord.workers.jobs.fields.type_notes import (
+    encode_refusal,
     has_sent_objects,
     iter_class_names,
     notes_of,
+    read_refusal,
     with_argument_notes,
     without_notes,
 )
@@ -214,7 +217,7 @@ class Runnable:
             result = self._call_within_hooks(running, args)
             if is_coroutine(result):
                 return self._await_and_note(running, result)
-            running.result_note = self._write_result_note(running, result)
+            result, running.result_note = self._note_result(running, result)
             return result
         attempt_codec = self._make_codec(self.codecs, running)
         if self.is_async:
@@ -225,23 +228,28 @@ class Runnable:
         )
 
     async def _await_and_note(self, running: Running, work: Awaitable[object]) -> object:
-        result = await work
-        running.result_note = self._write_result_note(running, result)
+        result, running.result_note = self._note_result(running, await work)
         return result
 
-    def _write_result_note(self, running: Running, result: object) -> str:
+    def _note_result(self, running: Running, result: object) -> tuple[object, str]:
+        """Return the result to store, and its type note.
+
+        A refused result is replaced by the message. A reader that knows no refusals, such as an
+        earlier release, then gets that text, and cannot build a changed object from it.
+        """
         if result is None or self._signature.has_plain_result():
-            return ""
+            return result, ""
         try:
-            return self._signature.result_note(result, is_passed_on=running.job.is_staged)
-        except BadArguments as error:
-            raise UnintendedFailure(
-                f"the function has finished and had its effects, but its result is refused: {error}"
-            ) from None
+            return result, self._signature.result_note(result, is_passed_on=running.job.is_staged)
+        except RefusedValue as error:
+            job = f"job {running.name} ({running.id})"
+            message = f"{job} has succeeded, but its result is not kept: {error}"
+        logging.getLogger(LOGGER).warning("%s", message)
+        return message, encode_refusal(message, message)
 
     def _make_codec(self, codecs: Codecs, running: Running) -> _AttemptCodec:
-        write_note = partial(self._write_result_note, running)
-        return _AttemptCodec(codecs, running, self.plain_result, self._requires_seal, write_note)
+        note_result = partial(self._note_result, running)
+        return _AttemptCodec(codecs, running, self.plain_result, self._requires_seal, note_result)
 
     def _run_batch_member(self, running: Running, args: Mapping[str, object]) -> Steps:
         """Run one job of a sync batch function: yield its item, and receive its outcome."""
@@ -260,7 +268,7 @@ class Runnable:
         self._call_end_hooks_blocking(context, None)
         if attempt_codec:
             return attempt_codec.encoded(result)
-        running.result_note = self._write_result_note(running, result)
+        result, running.result_note = self._note_result(running, result)
         return result
 
     def _prepare(
@@ -276,6 +284,8 @@ class Runnable:
             raise CallRejected(problem)
         flow = self._signature.flow
         notes = {} if type(args) is dict else notes_of(args)
+        if notes and running.job.is_staged:
+            _reject_refused_results(args)
         # The journal of a durable function decides whether notes apply. But a sent object may not
         # survive validation, and only a release that reads notes can have sent one.
         reads_notes = notes and (not flow or any(map(has_sent_objects, notes.values())))
@@ -336,7 +346,10 @@ class Runnable:
         if not record.result:
             return PreviousItem(args, None)
         job_id = JobId.parse(running.id)
-        result = decode_noted_result(job_id, outcome_of(record, 0), self.codecs)
+        try:
+            result = decode_noted_result(job_id, outcome_of(record, 0), self.codecs)
+        except RefusedValue as error:
+            return PreviousItemWithoutResult(args, str(error))
         returns = self._signature.declared_result
         return PreviousItem(args, restore_result_type(job_id, record.name, result, returns))
 
@@ -454,7 +467,7 @@ class _AttemptCodec:
     _running: Running
     _plain_result: bool
     _requires_seal: bool
-    _write_note: Callable[[object], str]
+    _note_result: Callable[[object], tuple[object, str]]
 
     @property
     def _job_name(self) -> str:
@@ -501,12 +514,12 @@ class _AttemptCodec:
 
     def _try_encoding(self, result: object) -> object:
         """Return the encoded result, or a StorageUnavailable error if a retry may succeed."""
+        result, note = self._note_result(result)
         if self._plain_result or result is None:
-            self._running.result_note = self._write_note(result)
+            self._running.result_note = note
             return result
         try:
             stored = self._codecs.encode(self._job_name, RESULT, to_checked_plain(result))
-            note = self._write_note(result)
             self._running.result_note = seal_note(self._codecs, self._job_name, RESULT_NOTE, note)
             return stored
         except StorageMisconfigured:
@@ -534,6 +547,13 @@ class _AttemptCodec:
             failures += 1
             await asyncio.sleep(_report_storage_failure(stored, failures))
         return stored
+
+
+def _reject_refused_results(args: Mapping[str, object]) -> None:
+    """Raise NoRetry if an argument has a result of an earlier stage that was not kept."""
+    for name, note in notes_of(args).items():
+        if refusal := read_refusal(note, args.get(name)):
+            raise NoRetry(f"argument {name!r} has no value: {refusal}")
 
 
 def _report_storage_failure(error: StorageUnavailable, failures: int) -> float:

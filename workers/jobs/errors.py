@@ -121,9 +121,13 @@ class JobFailed(CoordError):
 
 
 class NotKept(NotDone):
-    """The job's outcome is not stored (`result_ttl=0`), or is stored only in its pipeline."""
+    """A result is not stored (`result_ttl=0`), is only in its pipeline, or would arrive changed."""
 
     @classmethod
     def of(cls, job_id: JobId) -> Self:
         """Build the error for a job whose `result_ttl` is 0."""
         return cls(f"the result of job {job_id} is not kept: its result_ttl is 0")
+
+
+class RefusedValue(NotKept):
+    """A returned or published object is not kept, because an attribute would change on arrival."""

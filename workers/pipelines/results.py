@@ -26,6 +26,7 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, ask
 from coord.workers.codecs.chain import RESULT, Codecs, run_without_blocking
 from coord.workers.codecs.failures import decode_failure
+from coord.workers.codecs.type_notes import check_result_kept
 from coord.workers.jobs.calls.result_references import named_results
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import headline
@@ -187,16 +188,20 @@ async def _merge_by_sequence(
 async def results(
     client: KeyStore, places: Places, pipeline: str, stage: str, codecs: Codecs | None = None
 ) -> AsyncIterator[object]:
-    """Yield the results of a stage's successful jobs in enqueue order, including None."""
+    """Yield the results of a stage's successful jobs in enqueue order, including None.
+
+    Raises:
+        NotKept: the next result would have arrived changed.
+    """
+
+    def decode(outcome: JobOutcome, stored: object) -> object:
+        plain = stored if codecs is None else codecs.decode(outcome.name, RESULT, stored)
+        check_result_kept(codecs, outcome, plain)
+        return plain
+
     async for job, outcome, _ in successes(client, places, pipeline, stage):
-        job_result = await read_whole_result(
-            client, places, group_of(pipeline, stage), job, outcome
-        )
-        if codecs is not None:
-            job_result = await run_without_blocking(
-                codecs, partial(codecs.decode, outcome.name, RESULT, job_result)
-            )
-        yield job_result
+        stored = await read_whole_result(client, places, group_of(pipeline, stage), job, outcome)
+        yield await run_without_blocking(codecs, partial(decode, outcome, stored))
 
 
 async def read_referenced_results(client: KeyStore, places: Places, job: Job) -> dict[str, object]:

@@ -1,15 +1,19 @@
 """Remembers which jobs have failed in a test kit, and whether the test has looked at them."""
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from attrs import frozen
 
 from coord.protocol.requests import RangeReply, TxnReply
 from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.codec import StorageUnavailable, Undecodable
 from coord.workers.flows.store import FlowStore
+from coord.workers.functions.handle import decode_noted_result
+from coord.workers.jobs.errors import RefusedValue
 from coord.workers.jobs.fields.tracebacks import headline
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.states import ENDED, State
@@ -26,15 +30,18 @@ class UnnoticedFailure(AssertionError):
 
 @frozen
 class JobFailure:
-    """The error of a job that has not succeeded so far."""
+    """The error of a job that has not succeeded so far, or whose result was refused."""
 
     id: JobId
     name: str
     has_ended: bool
     cause: str
     blocked: BlockedWork | None = None
+    has_succeeded: bool = False
 
     def __str__(self) -> str:
+        if self.has_succeeded:
+            return self.cause
         state_text = "is dead" if self.has_ended else "has failed and is waiting for a retry"
         text = f"job {self.name} ({self.id}) {state_text}: {headline(self.cause)}"
         return f"{text} ({self.blocked.describe()})" if self.blocked else text
@@ -67,6 +74,8 @@ class Failures(WorkerCounters):
         self._ended: set[JobId] = set()
         self._unseen: dict[bytes, JobId] = {}
         """The jobs that the test has not read since that attempt, by the last part of their key."""
+        self._noted_texts: dict[JobId, JobOutcome] = {}
+        """The outcomes whose result is a text with a type note, as a refused result is."""
 
     def count(self, job: str, verdict: Decision, *args: Any, **kwargs: Any) -> None:
         """Count an attempt's outcome, and remember its error until the test reads the job."""
@@ -74,6 +83,8 @@ class Failures(WorkerCounters):
         if isinstance(verdict, End) and verdict.ending.state is not State.DEAD:
             if self._ended:  # a repaired job must not count as dead once its result is gone
                 self._ended.discard(JobId.parse(job))
+            if verdict.ending._type_note and bytes(verdict.ending.result).startswith(b'"'):
+                self._noted_texts[JobId.parse(job)] = verdict.ending
             return
         job_id = JobId.parse(job)
         cause = ""
@@ -103,9 +114,20 @@ class Failures(WorkerCounters):
                     self._unseen.pop(kv.key.rpartition(b"/")[2], None)
 
     async def unnoticed(self, job_space: JobSpace, codecs: Codecs | None) -> list[JobFailure]:
-        """Return the failures that the test has not looked at, each only once."""
+        """Return the failures that the test has not looked at, and all refused results, once."""
         failures = await self._read_failures(list(self._unseen.values()), job_space, codecs)
         self._unseen.clear()
+        for job_id, outcome in self._noted_texts.items():
+            try:
+                with suppress(Undecodable, StorageUnavailable):  # the test has broken its codecs
+                    decode_noted_result(job_id, outcome, codecs)
+            except RefusedValue as error:
+                failures.append(
+                    JobFailure(
+                        job_id, outcome.name, has_ended=True, cause=str(error), has_succeeded=True
+                    )
+                )
+        self._noted_texts.clear()
         return failures
 
     async def obstacles(self, job_space: JobSpace, codecs: Codecs | None) -> list[JobFailure]:

@@ -22,7 +22,7 @@ from msgspec import UNSET, UnsetType
 from pydantic import BaseModel, Field
 
 from coord.errors import Misuse
-from coord.workers import App, BadArguments, Encryption, Flow, JobFailed, Kit, State
+from coord.workers import App, BadArguments, Encryption, Flow, Kit, State
 from coord.workers.functions.arguments import Signature
 from coord.workers.functions.publications import StoredItem, StreamItem
 from coord.workers.values.note_reader import read_with_note
@@ -326,45 +326,11 @@ def test_replays_see_the_same_request_id_if_the_argument_was_a_dict():
     assert seen == [seen[0]] * 2
 
 
-def test_a_refused_result_is_not_retried_and_says_that_the_function_has_run():
+def test_a_signal_that_would_change_is_refused():
     app = App()
-    charges = []
-
-    @app.job
-    def charge() -> Payment:
-        charges.append(5)
-        return Payment(5)
-
-    with Kit(app) as kit:
-        handle = charge.enqueue()
-        with pytest.raises(JobFailed, match=r"had its effects.*Payment\._request_id"):
-            handle.result()
-        with pytest.raises(Misuse, match=r"Payment\._request_id"):
-            handle.signal("paid", Payment(5))
-        kit.advance(hours=7)
-    assert charges == [5]
-
-
-def test_a_refused_result_does_not_start_the_undos_of_its_parent():
-    app = App()
-    undone = []
-
-    @app.job
-    def charge() -> Payment:
-        return Payment(5)
-
-    def release() -> None:
-        undone.append("release")
-
-    @app.job
-    def order(flow: Flow) -> None:
-        flow.undo(release)
-        charge.enqueue().result()
-
-    with Kit(app, check_flows=False, check_failures=False) as kit:
-        handle = order.enqueue()
-        kit.advance(minutes=1)
-        assert (handle.status().state, undone) == (State.LATER, [])
+    wait = app.job(name="wait")(annotated(lambda flow: flow.wait("paid"), flow=Flow))
+    with Kit(app), pytest.raises(Misuse, match=r"Payment\._request_id"):
+        wait.enqueue().signal("paid", Payment(5))
 
 
 # --- excluded fields ---

@@ -20,6 +20,7 @@ from coord.workers import (
     Flow,
     JobFailed,
     Kit,
+    NotKept,
     PipelineBuilder,
     State,
     StepFailed,
@@ -210,13 +211,13 @@ def test_an_excluded_field_with_another_value_is_refused(is_nested):
     take = app.job(name="take")(annotated(lambda given: None, given=hint))
     make = app.job(name="make")(annotated(lambda: value, **{"return": hint}))
     problem = r"Login\.password has exclude=True"
-    with Kit(app):
+    with Kit(app, check_failures=False):
         with pytest.raises(BadArguments, match=problem):
             take.enqueue(value)
         handle = make.enqueue()
         with pytest.raises(Misuse, match=problem):
             handle.signal("it", value)
-        with pytest.raises(JobFailed, match=problem):
+        with pytest.raises(NotKept, match=problem):
             handle.result()
 
 

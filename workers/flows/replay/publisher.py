@@ -16,7 +16,7 @@ from coord.workers.flows.source import calling_line
 from coord.workers.functions.context import NoRetry
 from coord.workers.functions.publications import StoredItem, item_name
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.fields.type_notes import encode_note, has_sent_objects
+from coord.workers.jobs.fields.type_notes import encode_note, encode_refusal, has_sent_objects
 from coord.workers.jobs.lifecycle.durable import STATE_NOTES, STATES, STREAM_ENDS
 from coord.workers.values.note_writer import UNKNOWN, NoteWriter
 from coord.workers.values.object_state import is_plain_value
@@ -36,6 +36,7 @@ class Publisher:
         self._ends: dict[str, tuple[int, int]] = {}
         """For each stream, its number of items and its size."""
         self._streams_bytes = 0
+        self._logged_refusals: set[str] = set()
         self._unsent: deque[tuple[Change, Change]] = deque()
 
     def restore(self, stream: str, end: bytes) -> None:
@@ -102,14 +103,19 @@ class Publisher:
         return Append(tuple(changes))
 
     def _encode_note(self, subject: str, value: object, packed: bytes) -> bytes:
-        """Return the sealed type note of a value, or b""; raise Unkeepable if it would change."""
+        """Return the sealed type note of a value, or b""; raise Unkeepable if it is too large."""
         if is_plain_value(value, with_tuples=True):
             return b""
         writer = NoteWriter()
-        note = encode_note(writer.describe(value, UNKNOWN), msgspec.msgpack.decode(packed))
-        if refusal := writer.find_refusal():
-            raise Unkeepable(f"{subject} cannot be stored: {refusal}")
-        if (size_bytes := len(packed) + len(note)) > VALUE_BYTES_MAX:
+        plain = msgspec.msgpack.decode(packed)
+        note = encode_note(writer.describe(value, UNKNOWN), plain)
+        if refusal := writer.find_refusal():  # raising would repeat a step that had its effects
+            message = f"{subject} can be read only as plain data: {refusal}"
+            note = encode_refusal(message, plain)
+            if message not in self._logged_refusals:
+                self._logged_refusals.add(message)
+                self._run.log.warning("%s", message)
+        elif (size_bytes := len(packed) + len(note)) > VALUE_BYTES_MAX:
             if has_sent_objects(note):  # without the note, readers would validate them again
                 raise Unkeepable(
                     f"{subject} is {size_bytes} bytes with its classes and attributes; the maximum"
