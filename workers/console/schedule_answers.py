@@ -23,14 +23,13 @@ from coord.workers.jobs.states import State
 from coord.workers.json_form import as_json
 from coord.workers.reconcile.merge import same
 from coord.workers.schedules.manual_runs.continuations import Remedy, read_remedies
-from coord.workers.schedules.pauses.gaps import with_gaps
 from coord.workers.schedules.schedule import Cause, Edit, Rule, Schedule
 from coord.workers.schedules.scheduler.runs import RunRecord, read_runs_of
 from coord.workers.schedules.scheduler.spawned_jobs import with_progress
 from coord.workers.schedules.settings import MAPPINGS, shown_settings
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.intervals import read_fired
-from coord.workers.timetable.times import dues, iso
+from coord.workers.timetable.times import dues, iso, with_gaps
 
 NEXT_TIMES = 10
 

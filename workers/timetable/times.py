@@ -14,7 +14,7 @@ them to moments, which are Unix seconds.
 Several skipped times of a fixed line, as with `0,30 2 * * *`, are due once together.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import MINYEAR, UTC, datetime, time, timedelta
 from functools import lru_cache
@@ -134,15 +134,12 @@ def unpaused(rule: Rule) -> Rule:
     """Return a copy of a rule without its pauses, so that paused times count as scheduled."""
     if rule.calendar is None or all(gap.kind != "pause" for gap in rule.calendar.gaps):
         return rule
-    calendar = replace(
-        rule.calendar, gaps=tuple(gap for gap in rule.calendar.gaps if gap.kind != "pause")
-    )
-    return replace(rule, calendar=None if calendar == Calendar() else calendar)
+    return with_gaps(rule, (gap for gap in rule.calendar.gaps if gap.kind != "pause"))
 
 
-def without_gaps(rule: Rule) -> Rule:
-    """Return a copy of a rule without its skips, moves and pauses."""
-    calendar = replace(rule.calendar or Calendar(), gaps=())
+def with_gaps(rule: Rule, gaps: Iterable[Gap]) -> Rule:
+    """Return the rule with its gaps replaced by `gaps`."""
+    calendar = replace(rule.calendar or Calendar(), gaps=tuple(gaps))
     return replace(rule, calendar=None if calendar == Calendar() else calendar)
 
 

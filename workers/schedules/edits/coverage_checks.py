@@ -24,12 +24,12 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import Period
 from coord.workers.pipelines.dependents import upstream_schedules
-from coord.workers.schedules.pauses.gaps import with_gaps, without_stops
+from coord.workers.schedules.pauses.gaps import without_stops
 from coord.workers.schedules.schedule import Rule, Schedule
 from coord.workers.timetable.coverage import CoverageHistory, parse_covers
 from coord.workers.timetable.ledger import Ledger
 from coord.workers.timetable.rule_versions import RuleVersion
-from coord.workers.timetable.times import dues, iso, previous_due
+from coord.workers.timetable.times import dues, iso, previous_due, with_gaps
 from coord.workers.timetable.zones import find_zone, first_set, offset_at
 
 _RUNS_CHECKED = 32  # enough to include a weekend, a night, or the end of a month

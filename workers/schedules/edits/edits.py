@@ -67,7 +67,7 @@ from coord.workers.schedules.edits.repeated_sends import (
 from coord.workers.schedules.edits.send_once import sends_once_by_default
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.rescheduling import Rescheduled, changes_times, reschedule
-from coord.workers.schedules.pauses.gaps import gaps_of, with_gaps
+from coord.workers.schedules.pauses.gaps import gaps_of
 from coord.workers.schedules.schedule import (
     Edit,
     NextSend,
@@ -85,7 +85,7 @@ from coord.workers.schedules.scheduler.plan import after_edit, is_settled_ahead
 from coord.workers.schedules.scheduler.starting import edit_skip_event
 from coord.workers.schedules.scheduler.stored_form import decode_state, encode_state
 from coord.workers.schedules.scheduler.unfinished_runs import read_active_runs, read_unfinished_runs
-from coord.workers.timetable.times import dues, next_due
+from coord.workers.timetable.times import dues, next_due, with_gaps
 
 Change = Callable[[Schedule | None], Schedule | None]
 """Returns the new schedule for the current one; None stands for no schedule."""

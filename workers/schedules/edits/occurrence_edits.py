@@ -13,7 +13,14 @@ from coord.workers.schedules.pauses import gaps
 from coord.workers.schedules.schedule import Edit, Occurrence, Schedule
 from coord.workers.schedules.scheduler.pending_intervals import is_waiting
 from coord.workers.timetable.calendar import Gap
-from coord.workers.timetable.times import is_due, is_in_pause, iso, late_skips, previous_due
+from coord.workers.timetable.times import (
+    is_due,
+    is_in_pause,
+    iso,
+    late_skips,
+    previous_due,
+    with_gaps,
+)
 
 
 class OccurrenceEditor:
@@ -58,7 +65,7 @@ class OccurrenceEditor:
                 f"its schedule already has {gaps.PAST_GAPS_KEPT} separate skips of overdue times; "
                 "consecutive times count as one skip if you select them together"
             )
-        schedule = replace(self.schedule, rule=gaps.with_gaps(rule, other_gaps))
+        schedule = replace(self.schedule, rule=with_gaps(rule, other_gaps))
         self._validate_and_set(gaps.with_added_gap(schedule, skip, self._now))
 
     def restore(self, occurrence: Occurrence) -> int:
@@ -108,8 +115,8 @@ class OccurrenceEditor:
         schedule = gaps.without_skip(self.schedule, due, self._now)
         schedule = gaps.without_skip(schedule, to_unix_ms, self._now)
         other_gaps = (gap for gap in gaps.gaps_of(schedule.rule) if gap != Gap.move(slot, due))
-        schedule = replace(schedule, rule=gaps.with_gaps(rule, other_gaps))
-        if to_unix_ms != slot or not is_due(gaps.with_gaps(rule, ()), slot):
+        schedule = replace(schedule, rule=with_gaps(rule, other_gaps))
+        if to_unix_ms != slot or not is_due(with_gaps(rule, ()), slot):
             schedule = gaps.with_added_gap(schedule, Gap.move(slot, to_unix_ms), self._now)
         self._validate_and_set(schedule)
 

@@ -23,7 +23,7 @@ from coord.workers.schedules.occurrences.slots import local_day
 from coord.workers.schedules.pauses import gaps
 from coord.workers.schedules.schedule import Occurrence, Once, Rule, Schedule
 from coord.workers.timetable.calendar import Gap
-from coord.workers.timetable.times import is_due
+from coord.workers.timetable.times import is_due, with_gaps
 from coord.workers.timetable.zones import find_zone, first_shown
 
 
@@ -39,7 +39,7 @@ def carry_gaps(
     """
     old_rule = series.schedule.rule
     now = series.now_unix_ms
-    rule_with_shared_gaps = gaps.with_gaps(
+    rule_with_shared_gaps = with_gaps(
         old_rule, (gap for gap in gaps.gaps_of(old_rule) if gap in gaps.gaps_of(new.rule))
     )
     move_targets = set(gaps.moves_of(new.rule).values())
@@ -80,7 +80,7 @@ def carry_gaps(
         gap for gap in gaps.gaps_of(new.rule) if gap not in gaps.gaps_of(rule_with_shared_gaps)
     ]
     kept_gaps = [gap for gap in shared_gaps if gap not in obsolete_gaps]
-    new = replace(new, rule=gaps.with_gaps(new.rule, dict.fromkeys([*kept_gaps, *gaps_from_edit])))
+    new = replace(new, rule=with_gaps(new.rule, dict.fromkeys([*kept_gaps, *gaps_from_edit])))
     for gap in sorted(
         {*added_gaps} - {*kept_gaps, *gaps_from_edit}, key=lambda gap: gap.first_unix_ms
     ):
@@ -143,7 +143,7 @@ def _retime_move(series: Series, occurrence: Occurrence, new_rule: Rule, slot: i
         return due
     new_local_time = datetime.combine(moved_to.date(), local_time(slot, new_rule.zone).time())
     new_due = 1000 * first_shown(find_zone(new_rule.zone), new_local_time)
-    is_taken = new_due != slot and is_due(gaps.with_gaps(new_rule, ()), new_due)
+    is_taken = new_due != slot and is_due(with_gaps(new_rule, ()), new_due)
     return due if is_taken else new_due
 
 

@@ -20,7 +20,7 @@ from coord.workers.schedules.occurrences.slots import HOUR_MS, local_day, patter
 from coord.workers.schedules.pauses import gaps
 from coord.workers.schedules.schedule import Edit, NextSend, Occurrence, Rule, Schedule
 from coord.workers.timetable.calendar import Gap
-from coord.workers.timetable.times import is_due, is_in_pause, iso
+from coord.workers.timetable.times import is_due, is_in_pause, iso, with_gaps
 
 Effect = Literal[
     "unchanged", "moved", "added", "repeated", "not_repeated", "skipped", "paused", "passed",
@@ -130,7 +130,7 @@ class _Comparison:
         self._new_schedule = new
         self._now = series.now_unix_ms
         self._moves = gaps.moves_of(new.rule)
-        self._rule_without_gaps = gaps.with_gaps(new.rule, ())
+        self._rule_without_gaps = with_gaps(new.rule, ())
 
     def result(self, paired: Sequence[Pair]) -> Rescheduled:
         """Build the history records, the preview and the warnings for the paired occurrences."""

@@ -5,15 +5,14 @@ is no longer a scheduled time, and the next run's interval includes it. A paused
 `times.unpaused`.
 """
 
-from collections.abc import Iterable
 from itertools import islice
 
 from msgspec.structs import replace
 
 from coord.errors import Misuse, Refused
 from coord.workers.schedules.schedule import Rule, Schedule
-from coord.workers.timetable.calendar import Calendar, Gap
-from coord.workers.timetable.times import COUNT_MAX, dues, iso, next_due
+from coord.workers.timetable.calendar import Gap
+from coord.workers.timetable.times import COUNT_MAX, dues, iso, next_due, with_gaps
 
 PAST_GAPS_KEPT = 20  # so that recent days do not look like holes
 SKIPPED_MAX = 100  # how many skipped times are listed
@@ -23,12 +22,6 @@ LEFT_OUT = "x-left-out"  # the remark in which an export names what it lacks, su
 def gaps_of(rule: Rule) -> tuple[Gap, ...]:
     """Return the gaps of a rule, past ones too."""
     return rule.calendar.gaps if rule.calendar else ()
-
-
-def with_gaps(rule: Rule, gaps: Iterable[Gap]) -> Rule:
-    """Return the rule with its gaps replaced by `gaps`."""
-    calendar = replace(rule.calendar or Calendar(), gaps=tuple(gaps))
-    return replace(rule, calendar=None if calendar == Calendar() else calendar)
 
 
 def without_stops(rule: Rule) -> Rule:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from coord.workers.schedules.pauses import gaps
 from coord.workers.schedules.schedule import FOR_GOOD, Schedule
 from coord.workers.timetable.calendar import Gap
+from coord.workers.timetable.times import with_gaps
 
 
 def is_paused(schedule: Schedule, now_unix_ms: int) -> bool:
@@ -35,7 +36,7 @@ def pause_end(schedule: Schedule, now_unix_ms: int) -> int:
 
 def with_stops_of(settings: Schedule, current: Schedule) -> Schedule:
     """Return the schedule `settings` with the pause, skips and moves of `current`."""
-    rule = gaps.with_gaps(settings.rule, gaps.gaps_of(current.rule))
+    rule = with_gaps(settings.rule, gaps.gaps_of(current.rule))
     return replace(settings, rule=rule, paused=current.paused)
 
 

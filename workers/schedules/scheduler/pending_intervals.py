@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from coord.workers.schedules.pauses.gaps import gaps_of, with_gaps
+from coord.workers.schedules.pauses.gaps import gaps_of
 from coord.workers.schedules.schedule import Backfill, Owed, Rule, ScheduleState
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.intervals import Cause, Interval
@@ -20,6 +20,7 @@ from coord.workers.timetable.times import (
     interval_start,
     next_due,
     previous_due,
+    with_gaps,
 )
 
 SPANS_MAX = 32  # each has its rule, which a calendar can make 20 KiB long

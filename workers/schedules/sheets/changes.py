@@ -25,7 +25,7 @@ from coord.workers.schedules.edits.repeated_sends import UnknownRecipients
 from coord.workers.schedules.message import has_secret, text_of
 from coord.workers.schedules.occurrences.pairing import UPCOMING_SLOTS
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
-from coord.workers.schedules.pauses.gaps import paused_until, skipped_due_times, with_gaps
+from coord.workers.schedules.pauses.gaps import paused_until, skipped_due_times
 from coord.workers.schedules.pauses.stops import has_same_settings, is_paused
 from coord.workers.schedules.schedule import Once, Schedule, SheetLayout
 from coord.workers.schedules.sheets.cells import DateOrder, may_need_date_order
@@ -72,7 +72,7 @@ from coord.workers.schedules.sheets.rows import (
 from coord.workers.schedules.sheets.rule_warnings import rule_warnings
 from coord.workers.schedules.sheets.schedule_labels import schedule_label
 from coord.workers.schedules.sheets.workbook import WorkbookReader, is_workbook
-from coord.workers.timetable.times import next_due
+from coord.workers.timetable.times import next_due, with_gaps
 from coord.workers.timetable.zones import find_zone, zone_name
 
 FILE_BYTES_MAX = 32 * 1024 * 1024
