@@ -197,8 +197,9 @@ def kinds_of(job: Job) -> list[str]:
 def explain_owner(application: str) -> str:
     """Return why a job waits for another application, and what to do."""
     return (
-        f"it belongs to the application {application!r}; start a worker of that application, or if"
-        f" it was renamed, pass former_names=[{application!r}] to its App"
+        f"it belongs to the application {application!r}; start a worker of that application that"
+        f" has the function, or if it was renamed, pass former_names=[{application!r}] to its App."
+        " If it has dropped the function, cancel the job, and enqueue it from the new owner"
     )
 
 

@@ -61,6 +61,26 @@ async def test_a_job_waits_for_its_application_and_is_reported(cluster, successo
     assert (outcome.state, outcome.worker, outcome.attempt) == (State.DONE, "next", 1)
 
 
+@in_loop
+async def test_a_left_job_stays_reported_if_its_application_drops_the_function(cluster):
+    store = JobStore(cluster.client())
+    shop = await publish(cluster, "shop")
+    new_release = Machine(is_sick=False)
+    new_release.app = App(name="shop", connect=lambda: nullcontext(cluster.client()))
+
+    @new_release.app.job
+    async def refund() -> None: ...
+
+    async with machine(cluster, "blog").working(cluster, "blog"):
+        job_id = await enqueue(cluster, shop)
+        await settle(300)
+        async with new_release.working(cluster, "next"):
+            await settle(300)
+            assert (await store.find(job_id)).state is State.PARKED
+            (finding,) = await list_unrunnable(store)
+            assert "start a worker of that application that has the function" in finding.text
+
+
 @pytest.mark.parametrize(
     ("producer", "has_had_worker", "worker"),
     [("web", False, "blog"), (None, True, "blog"), ("shop", True, None)],
