@@ -278,7 +278,9 @@ def _needs_clock_time(moment: datetime) -> bool:
     return before < after or bool(before.seconds % 60 or after.seconds % 60)
 
 
-def split(value: Any, *, with_private: bool = True) -> tuple[Any, Any]:
+def split(
+    value: Any, *, with_private: bool = True, needed: frozenset[str] = frozenset()
+) -> tuple[Any, Any]:
     """Return a value's plain form and its shape. The shape is None if the value is plain.
 
     The plain form has only what msgpack can represent. A shape is a tuple, one of:
@@ -294,16 +296,18 @@ def split(value: Any, *, with_private: bool = True) -> tuple[Any, Any]:
       for `msgspec.UNSET`; a field with that value is missing from the plain form
 
     Without `with_private`, it omits private attributes, and the excluded fields that have their
-    defaults. LEVEL_9 among the fields of an object then tells `join` to run the object's code.
+    defaults, unless `needed` has them as "Class.name". LEVEL_9 among the fields of an object then
+    tells `join` to run the object's code.
 
     Raises the same errors as `to_plain`.
     """
-    return _Splitter(with_private).split(value)
+    return _Splitter(with_private, needed).split(value)
 
 
 @attrs.define
 class _Splitter:
     _with_private: bool
+    _needed: frozenset[str]
     _incomplete_objects: int = 0
 
     def split(self, value: Any) -> tuple[Any, Any]:
@@ -352,10 +356,10 @@ class _Splitter:
         if (missing := missing_sentinel()) is not None and is_model:  # it is restored as a default
             attributes = {name: each for name, each in attributes.items() if each is not missing}
         if not self._with_private:
-            private = private_attributes(value)
+            private = self._select_unneeded(cls, private_attributes(value))
             self._incomplete_objects += bool(private)
             undeclared = {name: each for name, each in undeclared.items() if name not in private}
-            for name in list_omitted_fields(value):
+            for name in self._select_unneeded(cls, list_omitted_fields(value)):
                 if has_default_value(value, name):
                     attributes.pop(name, None)
         fields = {name: self.split(attribute) for name, attribute in attributes.items()}
@@ -372,6 +376,9 @@ class _Splitter:
         name = qualified_name(_get_generic_metadata(cls)["origin"] or cls)
         set_fields = sorted(value.model_fields_set)
         return plain, (name, shapes, set_fields, *_list_type_arguments(cls))
+
+    def _select_unneeded(self, cls: type, names: Iterable[str]) -> list[str]:
+        return [name for name in names if f"{cls.__name__}.{name}" not in self._needed]
 
 
 def _list_type_arguments(model: type) -> list[str]:

@@ -82,7 +82,11 @@ def _construct_model(cls: Any, stored: Attributes) -> Any:
     Such a model is used only if it has its own `__init__`, because nothing else can run that.
     """
     keys = {name: key for name, key, _ in list_sent_fields(cls, cls.__pydantic_validator__)}
-    given = {keys.get(name, name): value for name, value in stored.items()}
+    given = {
+        keys.get(name, name): value
+        for name, value in stored.items()
+        if name not in cls.__private_attributes__
+    }
     try:
         model = from_plain(stored["root"] if cls.__pydantic_root_model__ else given, cls)
     except msgspec.ValidationError:

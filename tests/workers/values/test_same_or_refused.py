@@ -326,6 +326,42 @@ def test_replays_see_the_same_request_id_if_the_argument_was_a_dict():
     assert seen == [seen[0]] * 2
 
 
+@dataclass
+class KeyedPayment:
+    cents: int
+
+    def __post_init__(self):
+        self._key = read_key()
+        self._request_id = next(NUMBERS)
+        self._label = f"request {self._request_id}"
+
+
+class KeyedPaymentModel(BaseModel, extra="allow"):
+    cents: int
+    _key: str = pydantic.PrivateAttr(default_factory=read_key)
+    _request_id: int = pydantic.PrivateAttr(default_factory=lambda: next(NUMBERS))
+
+
+@pytest.mark.parametrize("cls", [KeyedPayment, KeyedPaymentModel])
+def test_a_journal_records_the_random_id_of_an_argument_but_not_its_key(cls):
+    app = App()
+    seen = []
+
+    def order(flow, payment):
+        seen.append(payment)
+        flow.sleep(hours=1)
+
+    job = app.job(annotated(order, flow=Flow, payment=cls))
+    with Kit(app, check_flows=False) as kit:
+        job.enqueue({"cents": 5})
+        kit.run()
+        assert not store_reveals(kit)
+        kit.advance(hours=1)
+    first, replayed = seen
+    assert (replayed, vars(replayed)) == (first, vars(first))
+    assert (replayed._request_id, replayed._key) == (first._request_id, MARKER)
+
+
 def test_a_signal_that_would_change_is_refused():
     app = App()
     wait = app.job(name="wait")(annotated(lambda flow: flow.wait("paid"), flow=Flow))
