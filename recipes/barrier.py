@@ -7,6 +7,10 @@ read and one watch. Entering or leaving a double barrier takes two round trips a
 participant watches all the others, so use it for tens of participants, not thousands.
 
 Not for: waiting until a number of tasks have finished; use a gate.
+
+Keys: a barrier uses its name as its only key. A double barrier uses `NAME/inside/LEASE` for each
+participant. While participants are inside, `NAME/together` records the position of the last one
+admitted.
 """
 
 from collections.abc import Iterable, Mapping

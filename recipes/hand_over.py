@@ -4,6 +4,8 @@ docs/recipes/hand_over.md has the guarantees and caveats.
 
 Cost: one round trip each to ask and to withdraw. Listening takes one read and one watch. Not for:
 stopping a holder that hangs; revoke its lease instead.
+
+Keys: `NAME~asked/` + the requester's lease.
 """
 
 import contextlib

@@ -3,6 +3,8 @@
 docs/recipes/membership.md has the guarantees and caveats.
 
 Cost: a lease, a transaction and a watch to join, one read and one watch to follow.
+
+Keys: `PREFIX` + name, under the member's lease.
 """
 
 from typing import Self

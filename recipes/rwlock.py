@@ -6,6 +6,8 @@ Cost: one round trip if it is free, one to release. A writer needs one more, whi
 its session is reading. Waiting takes one read and one watch. The release of a writer wakes the
 readers behind it, and the release of the last reader wakes one writer. Not for: short holds, for
 which a plain lock is simpler; reads at one revision, which need no lock.
+
+Keys: `NAME/read/LEASE` and `NAME/write/LEASE`.
 """
 
 from collections.abc import Callable

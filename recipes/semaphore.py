@@ -6,6 +6,9 @@ Cost: one round trip for a free permit, one more at the first use of an object, 
 The first waiter watches the holders, and every other waiter watches only its predecessor. So a
 release wakes two waiters, however many there are. Not for: N = 1, for which a lock is cheaper; rate
 limits.
+
+Keys: `NAME/limit`, and `NAME/permits/` + lease + `-` + a random number. Each `acquire` takes a new
+permit, also within one session.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Replaces functions of the standard library. docs/reference/child-process.md lists the patches."""
+"""Replaces functions of the standard library. ARCHITECTURE.md lists the patches."""
 
 import functools
 from collections.abc import Callable
