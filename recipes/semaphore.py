@@ -7,8 +7,7 @@ The first waiter watches the holders, and every other waiter watches only its pr
 release wakes two waiters, however many there are. Not for: N = 1, for which a lock is cheaper; rate
 limits.
 
-Keys: `NAME/limit`, and `NAME/permits/` + lease + `-` + a random number. Each `acquire` takes a new
-permit, also within one session.
+Keys: `NAME/limit`, and `NAME/permits/` + lease + `-` + a random number.
 """
 
 import asyncio
