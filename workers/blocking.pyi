@@ -1,7 +1,7 @@
 """Made by `make api` from the classes behind the faces; not to be edited."""
 
 import builtins
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import date, datetime
 from typing import Any
 
@@ -71,7 +71,7 @@ from coord.workers.timetable.intervals import Fired
 
 class ActivityLog:
     """The log of manual changes in one space."""
-    def acting(self, source: Source) -> Iterator[None]:
+    def acting(self, source: Source) -> Iterator[Callable[[], Awaitable[None]]]:
         """Record the changes made in a block when it exits, even if it exits with an error."""
     def record(
         self,
