@@ -2,7 +2,7 @@
 
 Each job returns under its old ID, and so with its old `ctx.key`, in a transaction that requires and
 deletes its entry in the family's index. A job that has succeeded has no entry, and never returns.
-The jobs obey the stops that are newer than the request.
+The jobs obey the stops that are newer than the request. An excluded job is cancelled instead.
 """
 
 from collections.abc import Sequence
@@ -17,6 +17,7 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import NotReplayable, UnknownJob
+from coord.workers.jobs.families.exclusions import is_excluded, read_excluders
 from coord.workers.jobs.families.index import (
     EntryKind,
     FamilyKeys,
@@ -135,17 +136,38 @@ async def _build_txns(
     receipts = await read_keys(job_space.client, receipt_keys)
     statuses = {status.id: status async for status in find_readable(job_space, job_ids)}
 
+    keys = FamilyKeys(job_space.places)
+    family = keys.family_in(request.key)
+    own_keys = [keys.excluded(family, job_id) for job_id in job_ids]
+    exclusions = await read_keys(job_space.client, own_keys)
+
+    async def is_entry_excluded(index: int) -> bool:
+        if (job := decode_job(entries[index].value)) is None:
+            return False
+        if (own := exclusions[index]) and own.mod_revision > job._resumed_revision:
+            return True
+        ancestors = await read_excluders(job_space, job_ids[index], job)
+        return await is_excluded(job_space, family, ancestors, job._resumed_revision)
+
     async def build(index: int) -> PendingTxn:
         entry, receipt, status = entries[index], receipts[index], statuses.get(job_ids[index])
         returned_revision = receipt.mod_revision if receipt else 0
         if status is not None and status.state not in (State.CANCELLED, State.EXPIRED):
             txn = _build_correction_txn(job_space, entry, status)
-        elif returned_revision > entry.mod_revision or _was_interrupted(job_space, entry, status):
+        elif (
+            returned_revision > entry.mod_revision
+            or _was_interrupted(job_space, entry, status)
+            or await is_entry_excluded(index)
+        ):
             txn = PendingTxn((), _build_replacement_ops(job_space, entry, "cancelled"))
         else:
             txn = await _build_restore_txn(job_space, request, entry)
         has_not_returned = ops.modified(receipt_keys[index], "==", returned_revision)
-        return PendingTxn((_is_unchanged(entry), has_not_returned, *txn.compare), txn.ops)
+        # A cancellation by tag either finds the job in its queue, or makes this condition fail.
+        own = exclusions[index]
+        is_as_read = ops.modified(own_keys[index], "==", own.mod_revision if own else 0)
+        guards = (_is_unchanged(entry), has_not_returned, is_as_read)
+        return PendingTxn((*guards, *txn.compare), txn.ops)
 
     return await with_each(range(len(entries)), build)
 

@@ -18,6 +18,7 @@ from coord.testing.local_cluster import started_cluster
 from coord.workers import App, BadArguments, Flow, Gate, Order, Signal, Unique, WhenTaken, roles
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job, encode_job
+from coord.workers.jobs.operations.tag_cancellation import NOT_REACHED, TagCancellation
 from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Rule
 from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
@@ -76,6 +77,18 @@ def test_queue_role_enqueues_and_cancels_with_every_index_and_logs_events(endpoi
     with coord.connect(endpoints, user="root", password=ROOT_PASSWORD) as root:
         events = root.get(f"coord/log/event/{handle.id.queue}:", prefix=True).kvs
     assert json.loads(events[-1].value)["subject"] == handle.id
+
+
+def test_a_cancellation_by_tag_says_what_a_queue_role_cannot_reach(endpoints):
+    for user, password in (("web", "web"), ("root", ROOT_PASSWORD)):
+        with App(endpoints, user=user, password=password) as app:
+            handle = app.job(name="send", queue="mail", tags=["departed"])(lambda: None).enqueue()
+            cancellation = TagCancellation.of_tag(app.wait(app.store()).job_space, "departed")
+            preview = app.wait(cancellation.preview(10))
+            result = app.jobs.cancel_tagged("departed")
+        assert result == {handle.id: State.CANCELLED}
+        is_told = user == "web"
+        assert (NOT_REACHED in preview.warning, NOT_REACHED in result.warnings) == (is_told,) * 2
 
 
 @pytest.mark.parametrize(

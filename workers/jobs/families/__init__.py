@@ -10,6 +10,7 @@ open_members  the members that run or are delayed
 counts        how many members wait, run, or have ended
 members       reads the members at one revision
 stops         stops and resumes the spawned members
+exclusions    the members that no continuation brings back
 run_state     whether a scheduled run is sending, stopped, partly failed or done
 
 The steward's parts are `families`, `family_stops` and `sending_runs` in `steward`, and

@@ -27,4 +27,5 @@ tag_cancellation           cancels by tag, and previews that
 cancelled_jobs             the answer of that cancellation
 tag_selection              selects the jobs for a cancellation by tag, parents first
 dead_marks                 excludes the dead jobs of a cancelled tag from retries
+kept_tags                  excludes the jobs of a cancelled tag from continuations
 """

@@ -19,7 +19,9 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import UntilCompacted
 from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.families.exclusions import is_excluded
 from coord.workers.jobs.families.index import FamilyKeys, FanOut, decode_fan_out
+from coord.workers.jobs.fields.lineage import list_stoppers
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, unchanged_since
@@ -91,6 +93,10 @@ async def drop_cancelled(
     kvs, revision = await read_all(job_space.client, prefix, prefix=True)
     tags = {kv.value.decode() for kv in kvs.values()}
     kept_jobs = [each for each in new_jobs if tags.isdisjoint(each.job.tags)]
+    if await is_excluded(
+        job_space, family, list_stoppers(fan_out.ancestors), fan_out.resumed_revision
+    ):
+        kept_jobs = []
     dropped_count = len(new_jobs) - len(kept_jobs) if family else 0
     stem = keys.entries(family, "cancelled") + f"{fan_out.parent}+{fan_out.token:x}+".encode()
     now = b"%d" % job_space.timer.now_unix_ms()

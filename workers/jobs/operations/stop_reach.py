@@ -42,7 +42,8 @@ class Reach(msgspec.Struct):
         spared: the jobs that it names, but that can still run.
         dead: the dead jobs that it excludes from retries.
         rows: the rows of an outbox that it cancels.
-        paged: how many of the descendants and spared jobs are tagged jobs of other fan-outs.
+        paged: how many of the descendants and spared jobs are tagged jobs of other fan-outs, or
+            were only kept for a continuation.
         is_partial: whether there may be more, because counting has ended early or was not allowed.
     """
 
@@ -122,6 +123,10 @@ class Descendants:
         """Return the dead descendants; none if the user's role may not see families."""
         return await self._find_now(("", CHILDREN), "dead")
 
+    async def find_spawned(self) -> list[JobStatus]:
+        """Return the unfinished descendants that are not children of durable functions."""
+        return await self._find_now(("",), "open")
+
     async def find_children_to_cancel(self) -> list[JobStatus]:
         """Return the unfinished children of durable functions, unless other callers need them."""
         children = [*filter(self._is_reached_by_tag, await self._find_now((CHILDREN,), "open"))]
@@ -171,8 +176,9 @@ class Descendants:
                 verdicts = await with_each(members, partial(self._is_stopped, stops, revision))
                 stopped = [*compress(members, verdicts)]
                 reach.descendants += len(stopped)
+                is_final = mark or (self._by_tag and self._keys.stop(family) not in self._named)
                 reach.permanent += sum(
-                    bool(mark or (it.job and it.job.is_durable)) for it in stopped
+                    bool(is_final or (it.job and it.job.is_durable)) for it in stopped
                 )
                 reach.spared += len(members) - len(stopped)
                 for status, is_stopped in zip(members, verdicts, strict=True):

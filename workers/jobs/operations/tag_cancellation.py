@@ -10,7 +10,9 @@ spared or a person brings it back. The steps, each of which can be repeated:
 4. The stored jobs are cancelled, page by page; see `tag_selection`.
 5. Step 3 is repeated, because jobs have ended and results have expired meanwhile.
 6. The children of durable functions are cancelled, also if their parent has returned without them.
-7. The dead jobs are marked, and the descendants are counted as they were before step 3.
+7. The jobs that a continuation could bring back are excluded; see `kept_tags`. The tagged ones are
+   also excluded before step 4, in case a continuation is in progress.
+8. The dead jobs are marked, and the descendants are counted as they were before step 3.
 
 Steps 1 and 2 are skipped if the selection has further filters.
 """
@@ -28,7 +30,7 @@ from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.families.stops import stop_branches
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.operations import cancellation, fan_out_tags
+from coord.workers.jobs.operations import cancellation, fan_out_tags, kept_tags
 from coord.workers.jobs.operations.cancelled_jobs import CancelledJobs
 from coord.workers.jobs.operations.dead_marks import mark_dead, needs_mark
 from coord.workers.jobs.operations.joint_cancellation import cancel_together
@@ -44,7 +46,11 @@ from coord.workers.jobs.states import State
 
 PAGE_JOBS = 2_000
 POSTPONING_MS = 60_000  # after the start of a page, if the caller does not continue
-NOT_COUNTED = "this user may not read the index of descendants, so some of them may still run"
+NOT_REACHED = (
+    "this user may not read the index of spawned jobs, so some jobs may still run: tagged jobs "
+    "that a large spawn has not enqueued yet, stopped jobs that somebody continues, and "
+    "descendants of expired jobs; repeat the cancellation as an operator"
+)
 
 type CancelEach = Callable[[Sequence[JobId]], Awaitable[Mapping[JobId, State]]]
 """Cancels jobs like `cancel_each`."""
@@ -95,6 +101,8 @@ class TagCancellation:
             descendants.add_paged(
                 reach, await fan_out_tags.count_tagged(self._job_space, selection.tag)
             )
+            _add_kept(reach, await kept_tags.count_kept(self._job_space, selection.tag, statuses))
+        warning = "; ".join(filter(None, [warning, await self._check_role()]))
         return TagPreview(await selection.keep_unfinished(statuses), is_cut, reach, warning)
 
     async def cancel_all(self, reason: str, by: str = "") -> CancelledJobs:
@@ -132,6 +140,7 @@ class TagCancellation:
                 await self._postpone()  # also the jobs that were enqueued meanwhile
             after = first_cursor((await self._job_space.client.txn()).revision)
             await self._stop_forgotten_parents(result, reason)
+            await self._exclude_tagged()
         page = await self.selection.find_page(limit, after)
         await self._cancel(page.jobs, reason, cancel, result)
         if not page.after:
@@ -164,18 +173,27 @@ class TagCancellation:
         selection = self.selection
         # In this order, a job whose result expires meanwhile is found twice, and not never.
         statuses, _ = await selection.find_all(
-            lambda job: bool(find_branch(job)) or needs_mark(job)
+            lambda job: (
+                bool(find_branch(job)) or needs_mark(job) or kept_tags.is_running_member(job)
+            )
         )
         statuses += await self._stop_forgotten_parents(result, reason)
         descendants = Descendants(self._job_space, statuses, by_tag=True)
         children = await descendants.find_children_to_cancel()
-        await cancel([child.id for child in children if not selection.includes(child)])
+        unswept = await kept_tags.find_unswept(self._job_space, statuses)
+        await cancel([job.id for job in (*children, *unswept) if not selection.includes(job)])
+        await kept_tags.exclude_selected(self._job_space, statuses)
+        await self._exclude_tagged()
         dead = await _find_unmarked_dead(statuses, descendants)
         result.dead = await mark_dead(self._job_space, dead)
         reach = await descendants.count(selection.includes, start_revision)
         if self.is_whole:
             paged = await fan_out_tags.count_tagged(self._job_space, selection.tag, start_revision)
             descendants.add_paged(reach, paged)
+            kept_count = await kept_tags.count_kept(
+                self._job_space, selection.tag, statuses, start_revision
+            )
+            _add_kept(reach, kept_count)
         result.descendants = reach.descendants
         result.spared = reach.spared + len(selection.spared_ids) + len(dead) - result.dead
         if unmarked_count := len(dead) - result.dead:
@@ -183,8 +201,19 @@ class TagCancellation:
                 f"a bulk retry can still run {unmarked_count:,} of the dead jobs; to exclude them, "
                 "repeat the cancellation as an operator, once all workers run coord 0.14.0"
             )
-        if reach.is_partial:
-            result.warnings.append(NOT_COUNTED)
+        result.warnings += filter(None, [await self._check_role()])
+
+    async def _exclude_tagged(self) -> None:
+        if self.is_whole:
+            await kept_tags.exclude_tagged(self._job_space, self.selection.tag)
+
+    async def _check_role(self) -> str:
+        """Return a warning if the steps that need the index of families are skipped; else ""."""
+        with if_permitted():
+            prefix = self._job_space.places.spawned
+            await self._job_space.client.get(prefix, prefix=True, limit=1, keys_only=True)
+            return ""
+        return NOT_REACHED
 
     async def _postpone(self) -> None:
         job_space = self._job_space
@@ -220,6 +249,12 @@ async def cancel_each(
 
     await end_each(job_space, [each for each in job_ids if each not in states], cancel_if_known)
     return states
+
+
+def _add_kept(reach: Reach, count: int) -> None:
+    reach.descendants += count
+    reach.permanent += count
+    reach.paged += count
 
 
 async def _find_unmarked_dead(

@@ -207,7 +207,8 @@ def test_the_members_of_a_family_are_stopped_together(depth, family_reads, monke
         assert [*app.jobs.cancel_tagged("region").values()] == [State.DONE] * 12
         assert (read.await_count, count.await_count) == (family_reads, 1)
         kit.advance(minutes=1)
-        assert (len(sent), root.descendants().stopped) == (1, 23)
+        counts = root.descendants()
+        assert (len(sent), counts.stopped + counts.cancelled) == (1, 23)
 
 
 def test_parents_come_oldest_first_in_bounded_pages_and_new_parents_are_not_missed():
