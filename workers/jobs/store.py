@@ -35,6 +35,7 @@ from coord.workers.jobs.operations import (
     wakeup,
 )
 from coord.workers.jobs.operations.bulk_cancel import delete_waiting
+from coord.workers.jobs.operations.cancelled_jobs import CancelledJobs
 from coord.workers.jobs.operations.ids import is_row_id, parse_job_id, resolved
 from coord.workers.jobs.operations.joint_cancellation import cancel_together
 from coord.workers.jobs.queries import descendants, listing, lookup, queues, waits
@@ -46,7 +47,6 @@ from coord.workers.jobs.queries.uncommitted import refuse_uncommitted
 from coord.workers.jobs.queries.waits import IndexedOutcome, SharedWaits, collect
 from coord.workers.jobs.states import State, parse_state
 lazy from coord.workers.jobs.operations import last_attempts, row_cancellation
-lazy from coord.workers.jobs.operations.cancelled_jobs import CancelledJobs
 lazy from coord.workers.jobs.operations.counted_cancellation import warn_of_spared
 lazy from coord.workers.jobs.operations.tag_cancellation import TagCancellation
 lazy from coord.workers.recovery import retry

@@ -11,7 +11,6 @@ from coord.recipes.progress import Progress
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.families.counts import RunProgress, count_family, count_groups
 from coord.workers.jobs.families.index import Added, FamilyKeys, ResumeKind
-from coord.workers.jobs.families.members import has_joined_unfinished
 from coord.workers.jobs.families.membership import branch_of, job_family, root_of
 from coord.workers.jobs.families.stops import count_resumable
 from coord.workers.jobs.fields.lineage import Branch
@@ -21,6 +20,7 @@ from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
+lazy from coord.workers.jobs.families.members import has_joined_unfinished
 
 
 def find_branch(status: JobStatus) -> Branch | None:
