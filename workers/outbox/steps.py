@@ -45,7 +45,8 @@ def plan_steps(rows: Sequence[AnyRow]) -> list[Step]:
     for row in rows:
         kind = _kind_of(row)
         dependencies = [row.transaction, *row.keys, StepKind.OTHER, _MUST_FOLLOW.get(kind)]
-        if not isinstance(row, Row):
+        # A row of the kind OTHER follows all rows anyway, and its content may be unreadable.
+        if not isinstance(row, Row) and kind is not StepKind.OTHER:
             dependencies += row.operation.needed_rows
         after = max(last_steps.get(dependency, -1) for dependency in dependencies)
         index = _find_step(steps, kind, after)

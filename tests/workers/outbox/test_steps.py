@@ -8,13 +8,13 @@ from itertools import combinations
 import pytest
 
 from coord.workers import App, Flow, Job, Kit, Outbox, Relay
-from coord.workers.app.operations import SignalGate, SignalJob, SignalOrStart
+from coord.workers.app.operations import SignalGate, SignalJob, SignalOrStart, StartPipeline
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.job import encode_job
 from coord.workers.jobs.lifecycle.durable import SentSignal
 from coord.workers.jobs.operations import signals
 from coord.workers.outbox import applying
-from coord.workers.outbox.rows import OperationRow, Row, decode_selected_rows
+from coord.workers.outbox.rows import OperationRow, Row, decode_selected_rows, encode_operation
 from coord.workers.outbox.steps import StepKind, plan_steps
 
 SIGNAL = {"name": "note", "signal": SentSignal(b"", "")}
@@ -107,3 +107,31 @@ def test_unusual_signals_are_handled_alone(site, monkeypatch):
     assert relay.run_once() == 7
     assert [waiting.rows for waiting in relay.waiting()] == [1, 1]
     assert job.result() == [1, 4]
+
+
+def test_signals_of_different_names_in_one_transaction_keep_their_order(site):
+    outbox, db, relay, _ = site
+
+    @outbox.app.job
+    def choose(flow: Flow) -> list[str]:
+        choices = {name: flow.on_signal(name) for name in "abc"}
+        return [flow.first(**choices).name for _ in range(4)]
+
+    job = choose.enqueue()
+    for name in "cbca":
+        outbox.signal(db, job.id, name)
+    db.commit()
+    assert relay.run_once() == 4
+    assert job.result() == [*"cbca"]
+
+
+def test_an_unreadable_pipeline_holds_up_no_other_row(site):
+    outbox, db, relay, collect = site
+    start = StartPipeline(name="nightly", pipeline=b"{")
+    text = encode_operation(start, outbox.app.places.space, "")
+    db.execute(outbox.table.insert, ["0" * 32, 1, text])
+    outbox.add(db, collect.call())
+    db.commit()
+    assert relay.run_once() == 1
+    (waiting,) = relay.waiting()
+    assert "no pipeline" in waiting.reason
