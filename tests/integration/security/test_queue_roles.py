@@ -1,7 +1,9 @@
 """A role for one queue, against a real member: all of its own jobs, and no key of another's."""
 
 import json
+import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
@@ -15,7 +17,19 @@ from coord.client import ops
 from coord.client.auth import permission
 from coord.errors import Refused
 from coord.testing.local_cluster import started_cluster
-from coord.workers import App, BadArguments, Flow, Gate, Order, Signal, Unique, WhenTaken, roles
+from coord.workers import (
+    App,
+    BadArguments,
+    Flow,
+    Gate,
+    Order,
+    Outbox,
+    Relay,
+    Signal,
+    Unique,
+    WhenTaken,
+    roles,
+)
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job, encode_job
 from coord.workers.jobs.operations.tag_cancellation import NOT_REACHED, TagCancellation
@@ -197,6 +211,47 @@ def test_queue_role_enqueues_an_outbox_row_once(endpoints, user, unique):
         )
         assert app.handle(first).status().id == second
         app.wait(shorten_receipts(store, [(row, app.handle(first).id)], 60_000))
+
+
+@pytest.fixture
+def outbox(endpoints, tmp_path):
+    """An outbox whose relay has the queue role, and a connection to its database."""
+    with (
+        App(endpoints, user="web", password="web") as app,
+        closing(sqlite3.connect(tmp_path / "db")) as db,
+    ):
+        made = Outbox(app, database=f"sqlite:///{tmp_path}/db")
+        made.create_table(db)
+        yield made, db
+
+
+def test_queue_role_relays_signals_and_cancellations(outbox):
+    outbox, db = outbox
+    send = outbox.app.job(name="send", queue="mail")(lambda: None)
+    cancelled, signalled = send.enqueue(), send.enqueue()
+    row = outbox.add(db, send.call()).id
+    for job in cancelled.id, row, OWN:  # the last one is unknown
+        outbox.cancel(db, job)
+    for note in range(2):
+        outbox.signal(db, signalled.id, "note", note)
+    db.commit()
+    relay = Relay(outbox)
+    assert (relay.run_once(), relay.waiting()) == (6, [])
+    assert cancelled.status().state is outbox.app.handle(row).status().state is State.CANCELLED
+
+
+def test_a_cancellation_that_the_relay_may_not_store_holds_up_no_other_row(outbox):
+    outbox, db = outbox
+    send = outbox.app.job(name="send", queue="mail")(lambda: None)
+    outbox.cancel(db, outbox.add(db, send.options(queue="mail2").call()).id)
+    allowed = outbox.add(db, send.call()).id
+    db.commit()
+    relay = Relay(outbox)
+    assert relay.run_once() == 1
+    assert outbox.find(allowed).queue == "mail"
+    (waiting,) = relay.waiting()
+    assert waiting.rows == 2
+    assert "grant the relay's user a role" in waiting.reason
 
 
 def test_queue_role_can_signal_or_start(endpoints):
