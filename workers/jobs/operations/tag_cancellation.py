@@ -211,7 +211,7 @@ class TagCancellation:
         """Return a warning if the steps that need the index of families are skipped; else ""."""
         with if_permitted():
             prefix = self._job_space.places.spawned
-            await self._job_space.client.get(prefix, prefix=True, limit=1, keys_only=True)
+            await self._job_space.client.get(prefix, prefix=True, limit=1)
             return ""
         return NOT_REACHED
 
