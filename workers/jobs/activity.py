@@ -24,6 +24,7 @@ from enum import Enum
 from typing import Any, Literal, cast
 
 import msgspec
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import CoordError
@@ -138,7 +139,8 @@ class ActivityLog:
     async def acting(self, source: Source) -> AsyncIterator[Callable[[], Awaitable[None]]]:
         """Record the changes made in a block when it exits, even if it exits with an error.
 
-        It yields a function that records the changes so far. Later changes extend those records.
+        It yields a function that records the changes so far. Later changes extend those records,
+        or get another record if the user's role may only append to the log.
         """
         token = _collected.set(records := list[Activity]())
         keys: dict[int, bytes] = {}
@@ -146,9 +148,15 @@ class ActivityLog:
 
         async def flush() -> None:
             for index, record in enumerate(records):
-                if stored_counts.get(index) != record.count:
-                    stored_counts[index] = record.count
-                    keys[index] = await self._write(record, source, keys.get(index, b""))
+                if (stored_count := stored_counts.get(index)) == record.count:
+                    continue
+                stored_counts[index] = record.count
+                if key := await self._write(record, source, keys.get(index, b"")):
+                    keys[index] = key
+                elif stored_count and index in keys:
+                    names = record.names[stored_count:] or record.names
+                    rest = replace(record, names=names, count=record.count - stored_count)
+                    await self._write(rest, source)
 
         try:
             yield flush
@@ -231,7 +239,8 @@ class ActivityLog:
     async def _write(self, record: Activity, source: Source, key: bytes = b"") -> bytes:
         """Fill in the record's author and source, and store it under `key`, or else a new key.
 
-        Returns the key. A failure is only logged, and returns the given one.
+        Returns the key, or b"" without permission. Another failure is only logged, and returns the
+        given key.
         """
 
         async def write() -> bytes:
@@ -247,6 +256,7 @@ class ActivityLog:
         try:
             with if_permitted():  # a signaller may not write here
                 return await self._leases.retrying(write)
+            return b""
         except CoordError as error:
             log.warning(
                 "%s was done, but not recorded in the activity log: %s", record.action, error

@@ -304,6 +304,25 @@ def test_plain_requests_are_refused_too(web, key):
             web.txn(success=[op])
 
 
+def test_a_role_that_only_appends_to_the_activity_log_records_all_pages_of_an_action(endpoints):
+    async def cancel_in_two_pages(app):
+        store = await app.store()
+        first, *others = [await store.enqueue("mail", Job("send")) for _ in range(3)]
+        async with store.activity.acting("console") as record_changes:
+            await store.cancel(first, "in pages")
+            await record_changes()
+            for job_id in others:
+                await store.cancel(job_id, "in pages")
+        return [others, [first]]
+
+    with App(endpoints, user="web", password="web") as app:
+        pages = app.wait(cancel_in_two_pages(app))
+    with coord.connect(endpoints, user="root", password=ROOT_PASSWORD) as root:
+        kvs = root.get("coord/log/activity/", prefix=True).kvs
+    records = [json.loads(kv.value) for kv in reversed(kvs) if b"in pages" in kv.value]
+    assert [(it["names"], it["count"]) for it in records] == [(ids, len(ids)) for ids in pages]
+
+
 def test_a_pattern_allows_no_range_that_begins_with_a_match(web):
     web.delete(f"coord/due/01/run/{OWN}")
     with pytest.raises(Refused, match="permission denied"):
