@@ -14,7 +14,13 @@ from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import TxnOp
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.fields.fillings import digest_in, template_hash
-from coord.workers.jobs.fields.headers import APPLICATION, LENT_KEY, SCHEDULE_RULE, STAGE_KEY
+from coord.workers.jobs.fields.headers import (
+    APPLICATION,
+    LENT_KEY,
+    SCHEDULE_RULE,
+    STAGE_KEY,
+    without_costs,
+)
 from coord.workers.jobs.fields.type_notes import without_notes
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
@@ -38,7 +44,8 @@ def joined(own: Job, job: Job, stage: str = "", when_taken: WhenTaken = WhenTake
             new job is delayed, which is not possible for a job that waits for a stage.
     """
     if own.headers:
-        inherited_headers = without_notes(own.headers)  # notes describe only its own arguments
+        # Notes and costs describe only its own arguments.
+        inherited_headers = without_costs(without_notes(own.headers))
         inherited_headers.pop(SCHEDULE_RULE, None)
         inherited_headers.pop(STAGE_KEY, None)
         inherited_headers.pop(LENT_KEY, None)

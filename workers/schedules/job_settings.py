@@ -17,12 +17,13 @@ from coord.workers.codecs.codec import Undecodable
 from coord.workers.codecs.type_notes import unseal_note
 from coord.workers.functions.call import Call, new_job
 from coord.workers.functions.catalog import Catalog
+from coord.workers.jobs.admission.limit_units import with_cost_headers
 from coord.workers.jobs.calls.checks import PLAIN_BACKOFF
 from coord.workers.jobs.calls.options import STORED, JobOptions
 from coord.workers.jobs.calls.order import split_order, with_order, with_partition_order
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.encoded import SEAL, marks_of, split_encoded
-from coord.workers.jobs.fields.headers import SCHEDULE_KEY, SCHEDULE_NO_KEY
+from coord.workers.jobs.fields.headers import SCHEDULE_KEY, SCHEDULE_NO_KEY, without_costs
 from coord.workers.jobs.fields.tag_templates import recover_templates
 from coord.workers.jobs.fields.templates import limit_of, templates_not_using
 from coord.workers.jobs.fields.type_notes import (
@@ -132,6 +133,9 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
             for option in (*_OPTIONS_STORED_IN_JOB, "skip_if_dead")
         },
     )
+    if (codecs := catalog.codecs(name)) and codecs.reveal_costs and set(unreadable_names) <= {SEAL}:
+        costs = codecs.reveal_costs(name, options.queue, job.limits, args)
+        job = replace(job, headers=with_cost_headers(without_costs(job.headers), costs))
     if notes := select_fitting_notes(old_job, job, notes, catalog):
         job = replace(job, headers=add_note_headers(name, job.headers, notes))
     if options.partition or name != old_job.name:

@@ -8,6 +8,7 @@ import pytest
 from coord.testing.local import in_loop, settle
 from coord.workers import (
     App,
+    Context,
     Encryption,
     Job,
     JobId,
@@ -149,6 +150,36 @@ def test_only_the_cost_of_a_job_under_that_limit_is_readable() -> None:
     rounded = ask.options(headers={"tokens": "1000"})
     assert rounded.call(7, 1234).new_job(0).job.headers == {"tokens": "1000"}
     assert not ask.options(limits=[]).call(7, 1234).new_job(0).job.headers
+
+
+def test_a_spawned_job_does_not_inherit_the_cost_of_its_parent() -> None:
+    app, _, _ = _encrypted_app()
+    headers = []
+
+    @app.job(limits=["llm"])
+    def log_answer(ctx: Context) -> None:
+        headers.append(ctx.headers)
+
+    @app.job(limits=["llm"])
+    def answer(ctx: Context, tokens: int) -> None:
+        ctx.spawn(log_answer.call())
+
+    with Kit(app) as kit:
+        answer.enqueue(90)
+        kit.advance(seconds=10)
+    assert headers == [{}]
+
+
+@pytest.mark.parametrize(
+    ("edit", "cost"),
+    [({"args": {"user": 7, "tokens": 90}}, "90"), ({"priority": 2}, "5"), ({"limits": []}, None)],
+)
+def test_the_cost_of_a_schedule_follows_an_edit(edit, cost) -> None:
+    app, ask, _ = _encrypted_app()
+    with Kit(app):
+        app.schedule("ask", "@daily", ask.call(7, 5))
+        app.schedules.edit("ask", **edit)
+        assert app.schedules.get("ask").schedule.job.headers.get("coord-cost-tokens") == cost
 
 
 def test_a_stated_header_takes_precedence_over_an_encrypted_argument() -> None:

@@ -47,6 +47,11 @@ def check_headers(headers: object) -> None:
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
+def without_costs(headers: Mapping[str, str]) -> dict[str, str]:
+    """Return the headers that do not reveal the cost of an encrypted argument."""
+    return {name: text for name, text in headers.items() if not name.startswith(COST)}
+
+
 def stage_key_in(headers: Mapping[str, str], function: str) -> str:
     """Return the unique key that a stage has recorded for a job of this function; "" for none.
 
