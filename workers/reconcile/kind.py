@@ -62,9 +62,9 @@ class Kind[T](ABC):
         """Return a definition in the form in which it would be stored."""
         return value
 
-    def with_older_defaults(self, value: T) -> T:
-        """Return a definition as earlier releases would have stored it."""
-        return value
+    def list_older_forms(self, value: T) -> Iterable[T]:
+        """Return a definition as earlier releases would have stored it, newest first."""
+        return ()
 
     def groups(self, stored: Fields, declared: Fields) -> Iterable[Collection[str]]:
         """Return the groups of fields that a merge must take entirely from one version."""

@@ -199,17 +199,19 @@ class Reconciler:
             return await self._commit(definition, source, has_record=has_record)
         with if_permitted():
             return await self._commit(definition, source, has_record=has_record)
-        # This is refused too, unless the stored definition differs only in those defaults.
         kind = definition.kind
-        older = kind.with_older_defaults(await kind.normalize(definition.value))
-        change = await self._commit(evolve(definition, value=older), source, has_record=has_record)
-        log.warning(
-            "%s %s: it keeps the previous defaults for overlap and attempts, because this user may "
-            "not change it; declare it once as an operator",
-            kind.name,
-            definition.name,
-        )
-        return change
+        for value in kind.list_older_forms(await kind.normalize(definition.value)):
+            with if_permitted():  # it is refused too, unless this form is the stored one
+                older = evolve(definition, value=value)
+                change = await self._commit(older, source, has_record=has_record)
+                log.warning(
+                    "%s %s: it keeps the defaults of an earlier release, because this user may not "
+                    "change it; declare it once as an operator",
+                    kind.name,
+                    definition.name,
+                )
+                return change
+        return await self._commit(definition, source, has_record=has_record)  # raises the refusal
 
     async def _commit[T](
         self, definition: Definition[T], source: str, *, has_record: bool
@@ -362,7 +364,7 @@ async def _infer_record[T](definition: Definition[T], stored: T | None) -> LastD
     declared = definition.value
     if stored is not None and declared is not None:
         versions = [kind.fields(version) for version in await kind.versions(definition.name)]
-        for candidate in (declared, kind.with_older_defaults(declared)):
+        for candidate in (declared, *kind.list_older_forms(declared)):
             fields = kind.fields(candidate)
             if any(changed_fields(version, fields) <= definition.unstated for version in versions):
                 return LastDeclared(value=kind.encode(candidate))

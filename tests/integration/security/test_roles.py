@@ -21,7 +21,7 @@ from coord.cli.main import main
 from coord.client.auth import permission
 from coord.errors import ErrorCode, Refused
 from coord.testing.local_cluster import LocalProcesses, started_cluster
-from coord.workers import App, Overlap, roles
+from coord.workers import App, Encryption, Limit, Overlap, Pipeline, Stage, listed, roles
 from coord.workers.builds.reports import read_builds
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.edits.kind import ScheduleKind
@@ -304,6 +304,34 @@ def test_an_enqueuer_repeats_a_declaration_that_has_the_previous_defaults(cluste
     with pytest.raises(Refused, match="permission denied"):
         declare("enqueuer", "@hourly")
     assert (stored.overlap, declare("operator", "@daily").overlap) == (Overlap.SKIP, Overlap.MERGE)
+    with App(cluster.endpoints, space=SPACE, user="operator", password="operator") as app:
+        app.schedules.remove(name)
+
+
+@pytest.mark.parametrize("is_pipeline", [False, True])
+def test_an_enqueuer_repeats_a_declaration_that_lacks_its_application_and_cost(
+    cluster, caplog, is_pipeline
+):
+    name = f"named-{is_pipeline}"
+
+    def declare(user, when="@daily", *, is_current=True):
+        with App(
+            cluster.endpoints, name="web" if is_current else None, space=SPACE, user=user,
+            password=user, codecs=[Encryption({1: bytes(32)})],
+        ) as app:  # fmt: skip
+            call = app.job(name="ask", limits=["llm"])(lambda tokens: None).call(7)
+            if is_current:
+                app.declare_limit("llm", Limit(concurrency=10, cost="tokens"))
+            target = Pipeline("asks", (Stage("ask", listed(call)),)) if is_pipeline else call
+            app.schedule(name, when, target, paused=True)
+            return app.schedules.get(name).schedule
+
+    stored = declare("operator", is_current=False)  # as 0.13.0 stored it
+    assert declare("enqueuer") == stored
+    assert "declare it once as an operator" in caplog.text
+    with pytest.raises(Refused, match="permission denied"):
+        declare("enqueuer", "@hourly")
+    assert b"coord-application" in msgspec.json.encode(declare("operator"))
     with App(cluster.endpoints, space=SPACE, user="operator", password="operator") as app:
         app.schedules.remove(name)
 

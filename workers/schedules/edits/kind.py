@@ -29,7 +29,7 @@ from coord.workers.schedules.edits.history import pauses_in_force, read_history
 from coord.workers.schedules.edits.input_checks import check_own_input
 from coord.workers.schedules.edits.repeated_sends import UnknownRecipients, is_same_push
 from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args, without_declared_retry
-from coord.workers.schedules.older_defaults import with_older_defaults
+from coord.workers.schedules.older_defaults import list_older_forms
 from coord.workers.schedules.pauses.stops import with_pause
 from coord.workers.schedules.schedule import (
     FOR_GOOD,
@@ -145,9 +145,9 @@ class ScheduleKind(Kind[Schedule]):
         declared = self.catalog.options(value.job.name) if value.job.retry_for_ms else None
         return without_declared_retry(value, declared)
 
-    def with_older_defaults(self, value: Schedule) -> Schedule:
-        """Return the schedule with the overlap policy and the attempts that were the defaults."""
-        return with_older_defaults(value)
+    def list_older_forms(self, value: Schedule) -> Iterable[Schedule]:
+        """Return the schedule with the headers and the defaults of earlier releases."""
+        return list_older_forms(value)
 
     def groups(self, stored: Fields, declared: Fields) -> Iterable[Collection[str]]:
         """Yield the fields that merge as a unit, so that unlike rules or jobs are not mixed."""
