@@ -15,7 +15,6 @@ from itertools import batched
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.errors import Contended
-from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.concurrently import AT_ONCE, with_each
@@ -36,7 +35,7 @@ from coord.workers.jobs.queries.business_keys import build_replay_txn
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.queries.restarts import read_child_entries
 from coord.workers.jobs.states import ENDED, State
-from coord.workers.steward.chore import Tenure, commit_txns
+from coord.workers.steward.chore import Tenure, commit_txns, follow_job_requests
 
 LEVEL = 10  # an older worker would not keep a child, and an older steward would not return it
 
@@ -48,16 +47,7 @@ class StoppedChildrenChore:
 
     async def run(self, tenure: Tenure) -> None:
         """Answer requests until cancelled."""
-        async with Mirror(tenure.client, tenure.places.cancels) as mirror:
-            changed_keys = {*mirror.keys}
-            while True:
-                requests = [
-                    mirror.keys[key]
-                    for key in sorted(changed_keys)
-                    if key.endswith(STOP_CHILDREN_REQUEST) and key in mirror.keys
-                ]
-                await with_each(requests, partial(_answer, tenure))
-                changed_keys = {event.kv.key for event in await mirror.change()}
+        await follow_job_requests(tenure, STOP_CHILDREN_REQUEST, partial(_answer, tenure))
 
 
 async def _answer(tenure: Tenure, request: KeyValue) -> None:

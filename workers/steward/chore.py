@@ -15,10 +15,11 @@ from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, Txn, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
-from coord.recipes.mirror import read_all
+from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_changed, until_set
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
@@ -104,6 +105,25 @@ async def follow_requests(
         requests, revision = await read_all(tenure.client, prefix, prefix=True)
         await answer([*requests.values()])
         await until_changed(tenure.client, prefix, revision, prefix=True, no_delete=True)
+
+
+async def follow_job_requests(
+    tenure: Tenure, suffix: bytes, answer: Callable[[KeyValue], Awaitable[object]]
+) -> None:
+    """Pass each request under ``cancel/`` that ends with a suffix to `answer`, until cancelled.
+
+    The requests come from a mirror, so `answer` may get one that has been deleted since.
+    """
+    async with Mirror(tenure.client, tenure.places.cancels) as mirror:
+        changed_keys = {*mirror.keys}
+        while True:
+            requests = [
+                mirror.keys[key]
+                for key in sorted(changed_keys)
+                if key.endswith(suffix) and key in mirror.keys
+            ]
+            await with_each(requests, answer)
+            changed_keys = {event.kv.key for event in await mirror.change()}
 
 
 async def commit_txns(tenure: Tenure, moves: Sequence[PendingTxn], *beside: TxnOp) -> list[bool]:

@@ -8,7 +8,7 @@ from functools import partial
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
 from coord.protocol.model import KeyValue
-from coord.recipes.mirror import Mirror, read_all
+from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.families.index import FamilyKeys, Stops, job_id_in
@@ -22,7 +22,7 @@ from coord.workers.jobs.operations.shared_spawns import Verdict, stop_member
 from coord.workers.jobs.queries.descendants import find_branch
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.queries.status import JobStatus
-from coord.workers.steward.chore import Tenure, commit_txns, follow_requests
+from coord.workers.steward.chore import Tenure, commit_txns, follow_job_requests, follow_requests
 
 PAGE_ENTRIES = 512
 
@@ -37,21 +37,8 @@ class FamilyStopChore:
         sweeps = FamilyKeys(tenure.places).folder("sweep")
         await first_of(
             follow_requests(tenure, sweeps, partial(_sweep_all, tenure)),
-            _follow_stop_requests(tenure),
+            follow_job_requests(tenure, STOP_REQUEST, partial(_store_stop, tenure)),
         )
-
-
-async def _follow_stop_requests(tenure: Tenure) -> None:
-    async with Mirror(tenure.client, tenure.places.cancels) as mirror:
-        changed_keys = {*mirror.keys}
-        while True:
-            requests = [
-                mirror.keys[key]
-                for key in sorted(changed_keys)
-                if key.endswith(STOP_REQUEST) and key in mirror.keys
-            ]
-            await with_each(requests, partial(_store_stop, tenure))
-            changed_keys = {event.kv.key for event in await mirror.change()}
 
 
 async def _store_stop(tenure: Tenure, request: KeyValue) -> None:
