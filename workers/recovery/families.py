@@ -109,8 +109,8 @@ async def _restore(
     """Enqueue the jobs that some entries keep, together so that they stay in order."""
     is_requested = ops.modified(request.key, "==", request.mod_revision)
     # A transaction cannot see that an earlier job in it takes a unique key.
-    has_keys = any(job and job.unique for job in (decode_job(entry.value) for entry in entries))
-    for batch in [[entry] for entry in entries] if has_keys else [entries]:
+    keys = [job.unique for entry in entries if (job := decode_job(entry.value)) and job.unique]
+    for batch in [entries] if len(set(keys)) == len(keys) else [[entry] for entry in entries]:
         while batch:
             txns = await _build_txns(job_space, request, batch)
             guarded = [PendingTxn((is_requested, *txn.compare), txn.ops) for txn in txns]
