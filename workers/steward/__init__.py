@@ -5,6 +5,7 @@ chore          shared parts of all chores, also of those in other packages
 on_demand      starts a chore when the store first has work for it
 bulk_reads     reads many adjacent keys as one range
 due, spawns    the chores for delayed jobs and for pending spawns
+duplicate_spawns  records the parents of many duplicates together; a part of `spawns`
 standbys       the chore for `keep` calls that wait for a failing job
 retry_turns    keeps due retries from overtaking newer jobs; a part of `due`
 failing_jobs   the chore that wakes retries when their outage ends

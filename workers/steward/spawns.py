@@ -30,6 +30,7 @@ from coord.workers.jobs.operations.spawns import (
 )
 from coord.workers.jobs.states import State
 from coord.workers.steward.chore import LONG_AGO, EarliestDueWatch, Tenure, commit_txns
+from coord.workers.steward.duplicate_spawns import join_usual_holders
 
 PAGE_ENTRIES = 256
 TRIES_MAX = 3  # in a row for one key; then the others have their turn
@@ -81,6 +82,11 @@ async def _sweep(tenure: Tenure, job_space: JobSpace) -> set[bool | None]:
         by_key: dict[str, list[_Pending]] = {}
         for pending in await _read_pending(tenure, page.kvs):
             by_key.setdefault(pending.new.job.unique, []).append(pending)
+        jobs = {key: [spawn.new.job for spawn in spawns] for key, spawns in by_key.items()}
+        if joined_keys := await join_usual_holders(tenure, jobs):
+            origins = [spawn.origin for key in joined_keys for spawn in by_key.pop(key)]
+            await commit_txns(tenure, [PendingTxn(each.compare, each.ops) for each in origins])
+            outcomes.add(True)
         coroutines = (_enqueue_spawns(tenure, job_space, spawns) for spawns in by_key.values())
         # All are awaited, so that none is still being sent when the chore starts again.
         for outcome in await asyncio.gather(*coroutines, return_exceptions=True):

@@ -4,15 +4,18 @@ A job is cancelled only when its last owner gives it up; see `fields.owners`. Jo
 both compare the entry of the key, so a caller never joins a job that its parent is cancelling.
 """
 
+from collections.abc import Sequence
+
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Put, TxnOp
+from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.families.index import FamilyKeys, spawner_of
 from coord.workers.jobs.fields.owners import (
     ANYONE,
+    Spawner,
     is_stoppable,
     owner_of,
     owners_in,
@@ -21,7 +24,9 @@ from coord.workers.jobs.fields.owners import (
 )
 from coord.workers.jobs.job import Job, JobId, encode_job
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.jobs.operations.cancellation import WAITING, try_cancel
 from coord.workers.jobs.operations.debounce import without_parent
 from coord.workers.jobs.queries.lookup import find, find_moved
@@ -55,20 +60,13 @@ async def add_owner(
     Raises:
         Refused: the caller's role cannot record that, so the holder's parent could drop the call.
     """
-    spawner = (
-        spawner_of(call) if holder_family and call._spawned_in and not call.has_parent else None
-    )
+    spawner = _find_spawner(call, holder_family)
     value = with_joined_owner(entry.value, call.group, spawner)
     if value == entry.value:
         return True
-    cancel_keys = [job_space.places.cancel(holder), FlowKeys(job_space.places, holder).undo]
     may_join_cancelled = call.unique_until_unix_ms and not is_stoppable(entry.value)
-    guards = [] if may_join_cancelled else [ops.missing(key) for key in cancel_keys]
-    links = []
-    if spawner and spawner.family != holder_family:  # so that a stop of that family finds the job
-        links = [
-            ops.put(FamilyKeys(job_space.places).joined(spawner.family) + holder_family.encode())
-        ]
+    guards = [] if may_join_cancelled else _require_no_cancellation(job_space.places, holder)
+    links = _build_links(job_space.places, spawner, holder_family)
     try:
         # Each lost race adds an owner, and the entry stops changing at OWNERS_MAX.
         while value != entry.value:
@@ -95,6 +93,42 @@ async def add_owner(
             error.code,
         ) from error
     return True
+
+
+def build_join_txn(
+    places: Places, calls: Sequence[Job], entry: KeyValue, holder: JobId, holder_family: str
+) -> PendingTxn:
+    """Build one transaction that does `add_owner` for several calls with the same key.
+
+    It fails if the entry has changed, or if the holder is being cancelled.
+    """
+    value = entry.value
+    links: list[Put] = []
+    for call in calls:
+        spawner = _find_spawner(call, holder_family)
+        if (joined := with_joined_owner(value, call.group, spawner)) != value:
+            value = joined
+            links += _build_links(places, spawner, holder_family)
+    unchanged = ops.modified(entry.key, "==", entry.mod_revision)
+    puts = [*links, _build_owners_put(entry, value)] if value != entry.value else []
+    distinct_puts = {put.key: put for put in puts}.values()  # parents can share a family
+    return PendingTxn((unchanged, *_require_no_cancellation(places, holder)), (*distinct_puts,))
+
+
+def _find_spawner(call: Job, holder_family: str) -> Spawner | None:
+    """Return the parent that a call adds to the owners of a spawned holder; None if it has none."""
+    return spawner_of(call) if holder_family and call._spawned_in and not call.has_parent else None
+
+
+def _require_no_cancellation(places: Places, holder: JobId) -> list[Compare]:
+    return [ops.missing(places.cancel(holder)), ops.missing(FlowKeys(places, holder).undo)]
+
+
+def _build_links(places: Places, spawner: Spawner | None, holder_family: str) -> list[Put]:
+    """Return the write that lets a stop of a parent's family find a job of another family."""
+    if spawner is None or spawner.family == holder_family:
+        return []
+    return [ops.put(FamilyKeys(places).joined(spawner.family) + holder_family.encode())]
 
 
 async def keep_child(job_space: JobSpace, child: JobStatus) -> bool:

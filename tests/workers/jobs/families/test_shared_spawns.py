@@ -270,3 +270,37 @@ def test_any_number_of_parents_in_one_family_can_share_a_job(kit, stops_all):
         job.cancel()
     kit.advance(minutes=10)
     assert recipients() == ([] if stops_all else [0, 1, 2, 3])
+
+
+@app.job
+async def newsletter(ctx: Context, key: str, count: int) -> None:
+    keyed = receipt.options(unique=KEYS[key], delay="1h")
+    ctx.spawn(keyed.call(to) for to in range(count))
+
+
+def count_writes(kit, action):
+    before = kit.client.get("any").revision
+    action()
+    kit.run()
+    return kit.client.get("any").revision - before
+
+
+@each_key
+def test_duplicate_spawns_are_recorded_together(kit, key):
+    first = newsletter.enqueue(key, 100)
+    kit.run()
+    assert count_writes(kit, lambda: newsletter.enqueue(key, 100)) < 25
+    first.cancel()
+    kit.advance(hours=2)
+    assert sent == {(to, "receipt"): 1 for to in range(100)}
+
+
+def test_stopped_jobs_with_different_keys_are_continued_together(kit):
+    job = newsletter.enqueue("keep", 100)
+    kit.run()
+    job.cancel()
+    kit.run()
+    assert job.descendants().stopped == 100
+    assert count_writes(kit, job.continue_descendants) < 25
+    kit.advance(hours=2)
+    assert sent == {(to, "receipt"): 1 for to in range(100)}
