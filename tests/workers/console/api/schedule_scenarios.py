@@ -232,7 +232,7 @@ def correct_a_stopped_push(browser):
     browser.call(lambda: add_stopped_run(push.store, "tea", has_keys=True))
     yield Case(
         path=f"{push.path}/correct-run",
-        shows=("only to the recipients", "the old text: 2"),
+        shows=("only to the recipients", "an earlier text: 2"),
         is_done=lambda: len(push.get("/runs")["runs"]) == 2,
         meanwhile=partial(push.post, "continue-run"),
     )
