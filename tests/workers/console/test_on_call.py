@@ -1,5 +1,8 @@
 """What a person on call sees and does in a real browser."""
 
+import pytest
+
+from coord.testing.local_cluster import started_cluster
 from coord.workers.gates.conditions import Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
@@ -9,7 +12,7 @@ from coord.workers.jobs.states import State
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker_registry import WorkerEntry
 from tests.host_warnings import HOST_WARNING
-from tests.workers.console.served import IN_BROWSER, bury
+from tests.workers.console.served import IN_BROWSER, bury, serving
 from tests.workers.console.shop_coordination import fill_coordination
 
 pytestmark = IN_BROWSER
@@ -135,8 +138,19 @@ def test_logs_have_colours_and_durations_their_seconds(served, page):
     assert found == [*durations.values()]
 
 
-def test_a_holder_is_followed_to_its_keys_and_a_key_through_its_changes(served, page):
-    served.do(fill_coordination)
+@pytest.fixture
+def with_recipes(tmp_path):
+    """Use a separate cluster, because the problems of recipes appear in every job space."""
+    with (
+        started_cluster(tmp_path / "cluster", nodes=1) as cluster,
+        serving(cluster.endpoints, tmp_path) as served,
+    ):
+        served.do(fill_coordination)
+        yield served
+
+
+def test_a_holder_is_followed_to_its_keys_and_a_key_through_its_changes(with_recipes, page):
+    served = with_recipes
     page.open(f"{served.address}/locks")
     page.wait_for(".build", "41,200 of 108,000 garden furniture")
     assert texts(page, ".build dd")[:2] == ["failing", "12"]
