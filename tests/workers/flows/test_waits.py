@@ -137,6 +137,12 @@ def test_children_are_enqueued_once_and_their_results_come_in_order(shop: Shop, 
     assert handle.result() == [None if n == 7 else n * n for n in range(150)]
     assert sorted(shop.effects) == list(range(150))
     assert handle.wait().snoozes == 1
+    # The dead child stays in its family's index, where a cancellation by tag would find it.
+    (dead,) = (job for job in kit.jobs() if job.state == "dead")
+    total, entry = keys(kit)
+    assert total.startswith(b"coord/group/@spawned/added/")
+    assert entry.endswith(f"/dead/{dead.id}".encode())
+    shop.app.jobs.purge("default", State.DEAD)
     assert keys(kit) == []
 
 
