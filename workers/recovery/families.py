@@ -29,7 +29,7 @@ from coord.workers.jobs.families.index import (
 from coord.workers.jobs.job import Job, decode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle import attempts
-from coord.workers.jobs.lifecycle.transitions import PendingTxn
+from coord.workers.jobs.lifecycle.transitions import EMPTY_TXN, PendingTxn
 from coord.workers.jobs.operations.purge import find_readable
 from coord.workers.jobs.queries.lookup import find_surely
 from coord.workers.jobs.queries.status import JobStatus, is_stopped
@@ -184,7 +184,11 @@ def _is_stopped(job_space: JobSpace, entry: KeyValue) -> bool:
 
 
 async def _build_restore_txn(job_space: JobSpace, request: KeyValue, entry: KeyValue) -> PendingTxn:
-    """Build the transaction that enqueues a kept job, or that cancels it if its key is taken."""
+    """Build the transaction that enqueues a kept job.
+
+    If another job has its unique key, a stopped job is dropped like a duplicate spawn. A failed job
+    remains failed, so that a retry in which nothing has run cannot make its run succeed.
+    """
     job = decode_job(entry.value)
     if job is not None and job._has_owners and _is_stopped(job_space, entry):
         # The stop has freed the key, so another family has continued the job if it has the key.
@@ -204,6 +208,8 @@ async def _build_restore_txn(job_space: JobSpace, request: KeyValue, entry: KeyV
             return await build_requeue_txn(
                 job_space, status, job, force=True, resumed_revision=request.mod_revision
             )
+        if not _is_stopped(job_space, entry):
+            return EMPTY_TXN
     return PendingTxn((), _build_replacement_ops(job_space, entry, "cancelled"))
 
 

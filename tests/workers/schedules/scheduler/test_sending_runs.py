@@ -68,7 +68,7 @@ class Shop:
         async def report() -> None:
             self.reports.append(len(self.sent))
 
-        self.push, self.report = push, report
+        self.send, self.push, self.report = send, push, report
 
     def schedule(self, text="old", **settings):
         self.app.schedule("promo", "0 9 * * *", self.push.call(text), **settings)
@@ -127,6 +127,22 @@ def test_retrying_a_dead_job_by_itself_completes_the_run():
         shop.app.jobs.replay(dead.id)
         kit.advance(minutes=1)
         assert shop.states == ["done"]
+
+
+def test_a_failed_job_remains_failed_while_another_job_has_its_key():
+    shop = Shop(3, unique=Unique(key="{to}"), expires_after="1.5s")
+    with Kit(shop.app, start=START, check_failures=False) as kit:
+        shop.schedule()
+        kit.advance(minutes=1)
+        assert (shop.states, shop.sent) == (["partly_failed"], [(0, "old"), (1, "old")])
+        holder = shop.send.options(delay="1h", expires_after="2h").enqueue(2, "other")
+        shop.app.schedules.continue_run("promo", failed=True)
+        kit.advance(minutes=1)
+        assert (shop.states, len(shop.sent)) == (["partly_failed"], 2)
+        holder.cancel()
+        shop.app.schedules.continue_run("promo", failed=True)
+        kit.advance(minutes=1)
+        assert (shop.states, shop.sent[2:]) == (["done"], [(2, "old")])
 
 
 def start_late(monkeypatch, chore_class, delay_ms):
