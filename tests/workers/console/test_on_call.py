@@ -139,10 +139,10 @@ def test_logs_have_colours_and_durations_their_seconds(served, page):
 
 
 @pytest.fixture
-def with_recipes(tmp_path):
+def with_recipes(tmp_path, tmp_path_factory):
     """Use a separate cluster, because the problems of recipes appear in every job space."""
     with (
-        started_cluster(tmp_path / "cluster", nodes=1) as cluster,
+        started_cluster(tmp_path_factory.mktemp("recipes"), nodes=1) as cluster,
         serving(cluster.endpoints, tmp_path) as served,
     ):
         served.do(fill_coordination)
