@@ -46,7 +46,10 @@ def read_golden():
 @pytest.mark.parametrize("name", RECORDS)
 def test_a_record_is_as_in_the_golden_file(name):
     record, stored = RECORDS[name], read_golden()[name]
-    assert msgspec.json.decode(msgspec.json.encode(record)) == stored
+    encoded = msgspec.json.decode(msgspec.json.encode(record))
+    if isinstance(record, BulkAction):  # HTTP shows it too, so its newer counts are never omitted
+        encoded = {field: value for field, value in encoded.items() if value or field in stored}
+    assert encoded == stored
     assert msgspec.convert(stored, type(record)) == record
 
 

@@ -138,7 +138,7 @@ def test_the_relay_stops_while_the_database_is_unresponsive(shop, proxy, caplog)
 def test_a_silent_cluster_holds_up_neither_sqlite_nor_a_stop(shop, monkeypatch, tmp_path):
     is_asked = threading.Event()
 
-    async def silent(*_):
+    async def silent(*_, **__):
         is_asked.set()
         await asyncio.Event().wait()
 

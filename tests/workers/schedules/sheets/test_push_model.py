@@ -198,7 +198,7 @@ def test_no_history_sends_a_push_twice_or_drops_it(seed):
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("seed", range(24, 1000))
-def test_many_histories(seed):
+def test_the_same_holds_in_many_histories(seed):
     Office(seed).play()
 
 
