@@ -3,8 +3,16 @@
 import { get, getIfAllowed } from "./api.js";
 import { formValues, h } from "./dom.js";
 import { absoluteTime, emptyText, link, pageHeader, section, table } from "./components.js";
-import { servicePath, settingPath, withQuery } from "./coordination.js";
-import { formatNumber, formatPeriod, percentDecoded, plural, runTitle } from "./format.js";
+import {
+  formatNumber,
+  formatPeriod,
+  percentDecoded,
+  plural,
+  runTitle,
+  servicePath,
+  settingPath,
+  withQuery,
+} from "./format.js";
 import { icon } from "./icons.js";
 import { offerButton } from "./questions.js";
 import { changeList } from "./schedule_history.js";

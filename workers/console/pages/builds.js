@@ -3,8 +3,8 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { emptyText, link, pageHeader, relativeTime, table } from "./components.js";
-import { partialNote, withQuery } from "./coordination.js";
-import { formatNumber, plural } from "./format.js";
+import { partialNote } from "./coordination.js";
+import { formatNumber, plural, withQuery } from "./format.js";
 import { planButton } from "./plan_dialog.js";
 
 const STATES = {

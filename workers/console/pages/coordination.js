@@ -5,15 +5,9 @@
 import { get } from "./api.js";
 import { formValues, h } from "./dom.js";
 import { link } from "./components.js";
-import { formatDuration, formatNumber } from "./format.js";
+import { formatDuration, formatNumber, withQuery } from "./format.js";
 
 const NOT_SHOWN = { hidden: "(hidden)", binary: "(binary)", large: "(large)", internal: "(job data)" };
-
-/** A path with those parameters that have a value. */
-export function withQuery(path, parameters) {
-  const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value));
-  return query.size ? `${path}?${query}` : path;
-}
 
 /** Like `get`, with those parameters that have a value.
  * @template {string} Path
@@ -24,13 +18,6 @@ export const getWith = (path, parameters) => get(withQuery(path, parameters));
 export const keyLink = (key, ...label) =>
   link(withQuery("/keys", { key }), label.length ? label : h("code", null, key));
 export const folderLink = (prefix, ...label) => link(withQuery("/keys", { prefix }), label);
-export const settingPath = (key) => withQuery("/settings", { key });
-
-/** The page of a service, from its prefix or the key of one of its instances. */
-export function servicePath(key) {
-  const [, prefix, service] = /^(.*\/|)([^/]+)\/[^/]*$/.exec(key.replace(/[^/]+:\/\//, "")) ?? [];
-  return withQuery("/services", { prefix, service });
-}
 
 export const leaseLink = (id) => id && link(`/leases/${id}`, h("code", null, id));
 

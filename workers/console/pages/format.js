@@ -1,4 +1,4 @@
-// Formats times, durations, numbers and rules as text.
+// Formats times, durations, numbers, rules and the addresses of pages as text.
 
 const STORAGE_KEY = "coord-zone";
 export const browserZone = Intl.DateTimeFormat().resolvedOptions().timeZone || "UTC";
@@ -173,3 +173,17 @@ export function scheduleLabel({ name, title = "", text = "" }) {
 
 /** The name to show next to a schedule's label; "" if it is the label, or nobody has chosen it. */
 export const chosenName = ({ name, title = "" }) => (title && !DERIVED_NAME.test(name) ? name : "");
+
+/** A path with those parameters that have a value. */
+export function withQuery(path, parameters) {
+  const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value));
+  return query.size ? `${path}?${query}` : path;
+}
+
+export const settingPath = (key) => withQuery("/settings", { key });
+
+/** The page of a service, from its prefix or the key of one of its instances. */
+export function servicePath(key) {
+  const [, prefix, service] = /^(.*\/|)([^/]+)\/[^/]*$/.exec(key.replace(/[^/]+:\/\//, "")) ?? [];
+  return withQuery("/services", { prefix, service });
+}

@@ -3,8 +3,7 @@
 import { get, getIfAllowed, isAllowed } from "./api.js";
 import { h } from "./dom.js";
 import { badge, elapsedTime, emptyText, link, pageHeader, relativeTime, section } from "./components.js";
-import { withQuery } from "./coordination.js";
-import { formatDuration, formatNumber, formatTime, plural } from "./format.js";
+import { formatDuration, formatNumber, formatTime, plural, withQuery } from "./format.js";
 import { planButton } from "./plan_dialog.js";
 
 const SLOTS_MAX = 50;

@@ -12,9 +12,9 @@ import {
   section,
   table,
 } from "./components.js";
-import { countColumn, getWith, pager, partialNote, valueText, withQuery } from "./coordination.js";
+import { countColumn, getWith, pager, partialNote, valueText } from "./coordination.js";
 import { h } from "./dom.js";
-import { formatNumber, formatTime, plural } from "./format.js";
+import { formatNumber, formatTime, plural, withQuery } from "./format.js";
 import { planButton } from "./plan_dialog.js";
 import { listLink } from "./shell.js";
 

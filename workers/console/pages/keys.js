@@ -3,17 +3,8 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { badge, emptyText, facts, link, pageHeader, section, table } from "./components.js";
-import {
-  folderLink,
-  keyLink,
-  leaseLink,
-  pager,
-  partialNote,
-  prefixForm,
-  valueText,
-  withQuery,
-} from "./coordination.js";
-import { formatBytes, plural } from "./format.js";
+import { folderLink, keyLink, leaseLink, pager, partialNote, prefixForm, valueText } from "./coordination.js";
+import { formatBytes, plural, withQuery } from "./format.js";
 import { icon } from "./icons.js";
 import { settingHistory } from "./setting_history.js";
 

@@ -3,8 +3,8 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { emptyText, link, pageHeader, table } from "./components.js";
-import { keyLink, leaseLink, pager, timeLeft, withQuery } from "./coordination.js";
-import { formatDuration, plural } from "./format.js";
+import { keyLink, leaseLink, pager, timeLeft } from "./coordination.js";
+import { formatDuration, plural, withQuery } from "./format.js";
 
 export const hasSamples = true;
 export const title = () => "Leases";

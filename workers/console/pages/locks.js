@@ -4,8 +4,8 @@ import { get } from "./api.js";
 import { buildBadge } from "./builds.js";
 import { h } from "./dom.js";
 import { badge, elapsedTime, emptyText, facts, pageHeader, pill, progressText, relativeTime } from "./components.js";
-import { folderLink, leaseLink, pager, partialNote, prefixForm, withQuery } from "./coordination.js";
-import { formatNumber, formatShortDuration } from "./format.js";
+import { folderLink, leaseLink, pager, partialNote, prefixForm } from "./coordination.js";
+import { formatNumber, formatShortDuration, withQuery } from "./format.js";
 import { icon } from "./icons.js";
 
 const PAGE_LOCKS = 25;

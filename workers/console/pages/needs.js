@@ -3,8 +3,7 @@
 import { isAllowed, post } from "./api.js";
 import { h } from "./dom.js";
 import { emptyText, foldedLine } from "./components.js";
-import { servicePath, settingPath, withQuery } from "./coordination.js";
-import { formatNumber, hasVariants, plural, runTitle } from "./format.js";
+import { formatNumber, hasVariants, plural, runTitle, servicePath, settingPath, withQuery } from "./format.js";
 import { icon } from "./icons.js";
 import { offerButton, reasonField, RETRY } from "./questions.js";
 import { unsentLink } from "./schedule_parts.js";

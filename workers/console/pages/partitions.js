@@ -1,9 +1,9 @@
 // The partitioners, or one of them with its members and the holder of each item.
 
 import { badge, elapsedTime, emptyText, link, pageHeader, section, table } from "./components.js";
-import { countColumn, getWith, leaseLink, pager, searchForm, withQuery } from "./coordination.js";
+import { countColumn, getWith, leaseLink, pager, searchForm } from "./coordination.js";
 import { h } from "./dom.js";
-import { formatNumber, plural } from "./format.js";
+import { formatNumber, plural, withQuery } from "./format.js";
 import { listLink } from "./shell.js";
 
 const STATES = ["held", "unheld", "failing"];

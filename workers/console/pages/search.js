@@ -3,9 +3,8 @@
 import { getIfAllowed } from "./api.js";
 import { addApprovals, runState } from "./approvals.js";
 import { badge, emptyText, link, pageHeader, section } from "./components.js";
-import { settingPath } from "./coordination.js";
 import { h } from "./dom.js";
-import { chosenName, pipelineTitle, scheduleLabel } from "./format.js";
+import { chosenName, pipelineTitle, scheduleLabel, settingPath } from "./format.js";
 import { apiQuery } from "./job_search.js";
 import { PAGES } from "./shell.js";
 

@@ -1,9 +1,9 @@
 // The instances of registered services with their health, and buttons to drain them.
 
 import { badge, elapsedTime, emptyText, link, pageHeader, pill, section, table, tabs } from "./components.js";
-import { getWith, leaseLink, pager, partialNote, prefixForm, searchForm, withQuery } from "./coordination.js";
+import { getWith, leaseLink, pager, partialNote, prefixForm, searchForm } from "./coordination.js";
 import { h } from "./dom.js";
-import { formatNumber, formatTime } from "./format.js";
+import { formatNumber, formatTime, withQuery } from "./format.js";
 import { planButton } from "./plan_dialog.js";
 import { reasonField } from "./questions.js";
 

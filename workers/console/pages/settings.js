@@ -1,9 +1,9 @@
 // The settings of all applications, or one setting with its form, programs and history.
 
 import { emptyText, link, pageHeader, section, table } from "./components.js";
-import { getWith, pager, partialNote, searchForm, settingPath, valueText, withQuery } from "./coordination.js";
+import { getWith, pager, partialNote, searchForm, valueText } from "./coordination.js";
 import { h } from "./dom.js";
-import { formatNumber, plural } from "./format.js";
+import { formatNumber, plural, settingPath, withQuery } from "./format.js";
 import { loadSetting, problemText, settingView } from "./setting_details.js";
 
 export const hasSamples = true;
