@@ -19,14 +19,15 @@ def test_the_first_job_of_an_order_key_ends_last(browser, monkeypatch, action, b
         ordered = [await browser.jobs.enqueue("q", job, priority=n % 3) for n in range(8)]
         return [*ordered, await browser.jobs.enqueue("q", Job("f"))]
 
-    ids, end, fronts = browser.call(enqueue), getattr(JobStore, action), set[object]()
+    method = "_cancel" if action == "cancel" else action
+    ids, end, fronts = browser.call(enqueue), getattr(JobStore, method), set[object]()
 
     async def observed(store, *args, **kwargs):
         state = await end(store, *args, **kwargs)
         fronts.add(await first_in_line(store.client, store.places, LIMIT))
         return state
 
-    monkeypatch.setattr(JobStore, action, observed)
+    monkeypatch.setattr(JobStore, method, observed)
     monkeypatch.setattr(jobs, "ACT_JOBS", 4)
     monkeypatch.setattr(concurrently, "AT_ONCE", 2)
     body = {"ids": ids} if by_ids else {"match": {"state": ["ready", "parked"]}}
