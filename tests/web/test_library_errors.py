@@ -6,6 +6,7 @@ import smtplib
 import socket
 import tarfile
 import threading
+import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -98,7 +99,11 @@ def silent() -> Iterator[int]:
 
 
 def with_urllib(url, timeout):
-    urllib.request.urlopen(url, timeout=timeout)
+    try:
+        urllib.request.urlopen(url, timeout=timeout).close()
+    except urllib.error.HTTPError as error:
+        error.close()  # or the garbage collector warns during a later test
+        raise
 
 
 def with_httpx(url, timeout):
